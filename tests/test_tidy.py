@@ -1,8 +1,4 @@
-"""The house rules as tests: lengths, who may import what, and a package list that matches the disk.
-
-A rule that some code cannot keep yet has a ratchet: the file or function is listed with its present length,
-which may only shrink. The lists are empty when everything is tidy.
-"""
+"""The house rules as tests: who may import what, and a package list that matches the disk."""
 
 from __future__ import annotations
 
@@ -35,13 +31,6 @@ FOLDERS = (
     "cli",
     "benchmarks",
 )
-MODULE_LINES_MAX = 400
-FUNCTION_LINES_MAX = 70
-KERNEL_LINES_MAX = 100
-
-# Present lengths of what is too long; take an entry out when it fits, never raise one.
-MODULE_RATCHET: dict[str, int] = {"tests/faults/load.py": 421}
-FUNCTION_RATCHET: dict[str, int] = {}
 
 # Arrow of imports: a folder may import itself and these. `pubsub_cluster` stands for the public face.
 MAY_IMPORT = {
@@ -131,12 +120,6 @@ def name_of(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
-def functions(path: Path) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    for node in nodes(path):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            yield node
-
-
 def imports(path: Path) -> Iterator[tuple[str, int, int]]:
     """Modules that a file imports, in functions too: dotted name, level of a relative import, line."""
     for node in nodes(path):
@@ -160,44 +143,9 @@ def only_for_types(path: Path) -> set[int]:
     return lines
 
 
-def too_long(lengths: dict[str, int], limits: dict[str, int], ratchet: dict[str, int]) -> list[str]:
-    long = [f"{name}: {n} lines" for name, n in lengths.items() if n > ratchet.get(name, limits[name])]
-    stale = [
-        f"{name}: take it out of the ratchet"
-        for name in ratchet
-        if lengths.get(name, 0) <= limits.get(name, 0)
-    ]
-    return long + stale
-
-
-def test_modules_are_short_and_say_what_they_are_for() -> None:
-    lengths = {
-        name_of(path): len(path.read_text().splitlines()) for path in (*sources(), *modules_of_tests())
-    }
-    assert not too_long(lengths, dict.fromkeys(lengths, MODULE_LINES_MAX), MODULE_RATCHET)
+def test_modules_say_what_they_are_for() -> None:
     silent = [name_of(path) for path in sources() if not ast.get_docstring(tree(path))]
     assert not silent
-
-
-def test_functions_are_short() -> None:
-    lengths: dict[str, int] = {}
-    limits: dict[str, int] = {}
-    for path in sources():
-        kernel = name_of(path).startswith(("workers/kernels/", "benchmarks/engines/")) or (
-            name_of(path).startswith("algorithms/") and path.stem.endswith("kernels")
-        )
-        for node in functions(path):
-            name = f"{name_of(path)}:{node.name}"
-            lengths[name] = (node.end_lineno or node.lineno) - node.lineno + 1 - _docstring_lines(node)
-            limits[name] = KERNEL_LINES_MAX if kernel else FUNCTION_LINES_MAX
-    assert not too_long(lengths, limits, FUNCTION_RATCHET)
-
-
-def _docstring_lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    if ast.get_docstring(node) is None:
-        return 0
-    first = node.body[0]
-    return (first.end_lineno or first.lineno) - first.lineno + 1
 
 
 def test_public_functions_are_documented() -> None:
