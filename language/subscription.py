@@ -17,6 +17,7 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN,
 from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.text_compile import TextCompiler
 from pubsub_cluster.language.text_form import parse_text
 from pubsub_cluster.language.vocabulary import Conjunction, Conjunctions
 
@@ -37,6 +38,7 @@ class ExpressionReader:
         self._schema = schema
         self._limits = limits
         self._compiler = Compiler(schema, limits)
+        self._text = TextCompiler(schema, limits)
         self._conjunctions = Conjunctions(schema, limits)
 
     def conjunction(self, expression: bytes) -> Conjunction | None:
@@ -56,7 +58,9 @@ class ExpressionReader:
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of an expression as it was given: text or JSON."""
         if isinstance(given, str):
-            return normalise(parse_text(given, self._schema, self._limits), self._schema, self._limits)
+            return self._text.normal_form(given) or normalise(
+                parse_text(given, self._schema, self._limits), self._schema, self._limits
+            )
         return self._compiler.normal_form(given)
 
 
@@ -70,6 +74,8 @@ def decoded(expression: bytes) -> Any:
 
 def window_given(valid_from: Any, valid_until: Any) -> tuple[int | None, int | None]:
     """Return a validity window as it was given; raises `WindowError`."""
+    if valid_from is None and valid_until is None:
+        return None, None
     for name, value in (("valid_from", valid_from), ("valid_until", valid_until)):
         if value is None:
             continue

@@ -49,10 +49,12 @@ class Token(NamedTuple):
 
 
 BARE_NAME: Final = re.compile(r"[^\W\d][\w.$@:-]*|[$@][\w.$@:-]*")
+WORD_END: Final = r"(?![\w.$@:-])"
+NUMBER: Final = rf"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?{WORD_END}"
 _TOKEN: Final = re.compile(
     rf"""\s*(?:
-      (?P<number>-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?(?![\w.$@:-]))
-    | (?P<infinity>-inf(?![\w.$@:-]))
+      (?P<number>{NUMBER})
+    | (?P<infinity>-inf{WORD_END})
     | (?P<word>{BARE_NAME.pattern})
     | (?P<quoted>"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|`(?:[^`\\]|\\.)*`)
     | (?P<sign><=|>=|!=|<>|[=<>()\[\],])
@@ -113,18 +115,19 @@ def quoted(text: str, quote: str = '"') -> str:
 
 def _token(text: str, group: str, lexeme: str, start: int) -> Token:
     if group == "number":
-        return Token(TokenKind.NUMBER, _number(text, lexeme, start), start)
+        return Token(TokenKind.NUMBER, number_of(text, lexeme, start), start)
     if group == "infinity":
         return Token(TokenKind.NUMBER, float("-inf"), start)
     if group == "quoted":
         kind = TokenKind.NAME if lexeme[0] == "`" else TokenKind.STRING
-        return Token(kind, _unquoted(text, lexeme, start), start)
+        return Token(kind, unquoted(text, lexeme, start), start)
     if group == "word":
         return Token(TokenKind.WORD, lexeme, start, lexeme.upper())
     return Token(TokenKind.SIGN if group == "sign" else TokenKind.END, lexeme, start)
 
 
-def _number(text: str, lexeme: str, start: int) -> int | float:
+def number_of(text: str, lexeme: str, start: int) -> int | float:
+    """Return the value of the number at `start` of `text`; raises `TextSyntaxError`."""
     if lexeme.lstrip("-").isdigit():
         if len(lexeme) > _INT_SIZE_MAX:
             raise error_at(text, start, "an integer constant does not fit 64 bits", seen=lexeme)
@@ -137,7 +140,8 @@ def _number(text: str, lexeme: str, start: int) -> int | float:
     return number
 
 
-def _unquoted(text: str, lexeme: str, start: int) -> str:
+def unquoted(text: str, lexeme: str, start: int) -> str:
+    """Return the content of the quotes at `start` of `text`; raises `TextSyntaxError`."""
     if "\\" not in lexeme:
         return lexeme[1:-1]
 

@@ -1,4 +1,4 @@
-"""Conjunctions of predicates that were spelt before: from bytes of JSON to numbers, without making a tree.
+"""Conjunctions of predicates that were spelt before: from JSON or text to numbers, without making a tree.
 
 Most subscriptions are conjunctions of a few plain predicates, and of these only some thousand differ. A
 vocabulary remembers what each predicate became by the very bytes that spell it:
@@ -10,21 +10,26 @@ The text is cut at ``},{`` and the pieces are looked up. A cut in the wrong plac
 the vocabulary only if it was read, in braces, as one predicate, and pieces that were make up exactly the
 conjunction of these predicates. Whatever else there is (other connectives, repeats, constants that need a
 tag, predicates that can never hold, all that is wrong) is left to `pubsub_cluster.language.compile`.
+
+The text form is cut at `` AND `` in the same way. If a piece is unknown,
+`pubsub_cluster.language.text_compile` cuts the text properly and reads the new predicates.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
-from pubsub_cluster.language.canonical import canonical_literal
+from pubsub_cluster.language.canonical import Literal, canonical_literal
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import Atom
 from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.text_compile import TextCompiler
 
 SPELLINGS_MAX = 65_536
 SPELLING_SIZE_BYTES_MAX = 256
@@ -48,7 +53,7 @@ class Vocabulary:
     def __init__(self) -> None:
         self.predicates: list[Predicate] = []
         self.number: dict[Predicate, int] = {}
-        self.by_spelling: dict[bytes, int] = {}
+        self.by_spelling: dict[bytes | str, int] = {}
         self._literals: list[int] = []
         self._numberer: object = None
 
@@ -101,6 +106,7 @@ class Conjunctions:
         self._schema = schema
         self._limits = limits
         self._vocabulary = Vocabulary()
+        self._text = TextCompiler(schema, limits)
         # A node, a list's member included, takes more than a byte.
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
 
@@ -110,10 +116,15 @@ class Conjunctions:
         Parameters
         ----------
         data : bytes
-            An expression in JSON form, or anything else.
+            An expression in JSON form, the text form as a JSON string, or anything else.
         """
         if len(data) > self._size_bytes_max:
             return None
+        if data.startswith(b'"'):
+            try:
+                return self._read_text(msgspec.json.decode(data))
+            except (msgspec.MsgspecError, UnicodeDecodeError):
+                return None
         for head, between in _STYLES:
             if data.startswith(head) and data.endswith(_END):
                 pieces = data[len(head) : -3].split(between)
@@ -122,16 +133,27 @@ class Conjunctions:
             if not data.startswith(b'{"attr"') or not data.endswith(b"}"):
                 return None
             pieces = [data[1:-1]]
-        vocabulary = self._vocabulary
-        known = vocabulary.by_spelling
-        try:
-            numbers = [known[piece] for piece in pieces]
-        except KeyError:
-            found = self._learnt(pieces)
-            if found is None:
+        return self._conjunction(self._known(pieces) or self._learnt(pieces))
+
+    def _read_text(self, text: str) -> Conjunction | None:
+        numbers = self._known(text.split(" AND "))
+        if numbers is None:
+            found = self._text.cut(text)
+            if found is None or not found[0].is_conjunction:
                 return None
-            vocabulary, numbers = found
-        if len(set(numbers)) != len(numbers):
+            numbers = self._known(found[1]) or self._learnt(found[1])
+        return self._conjunction(numbers)
+
+    def _known(self, pieces: Sequence[bytes | str]) -> list[int] | None:
+        known = self._vocabulary.by_spelling
+        try:
+            return [known[piece] for piece in pieces]
+        except KeyError:
+            return None
+
+    def _conjunction(self, numbers: list[int] | None) -> Conjunction | None:
+        vocabulary = self._vocabulary
+        if numbers is None or len(set(numbers)) != len(numbers):
             return None
         if self._schema.has_unique and len(numbers) > 1:
             names = {vocabulary.predicates[number].attribute for number in numbers}
@@ -139,7 +161,7 @@ class Conjunctions:
                 return None  # ranges of one attribute may have to be intersected
         return Conjunction(vocabulary, numbers)
 
-    def _learnt(self, pieces: list[bytes]) -> tuple[Vocabulary, list[int]] | None:
+    def _learnt(self, pieces: Sequence[bytes | str]) -> list[int] | None:
         """Read pieces that are not all known; None when one of them is unusual."""
         if len(self._vocabulary.by_spelling) + len(pieces) > SPELLINGS_MAX:
             if len(pieces) > SPELLINGS_MAX:
@@ -158,16 +180,21 @@ class Conjunctions:
                     vocabulary.predicates.append(predicate)
                 vocabulary.by_spelling[piece] = number
             numbers.append(number)
-        return vocabulary, numbers
+        return numbers
 
-    def _predicate(self, piece: bytes) -> Predicate | None:
+    def _predicate(self, piece: bytes | str) -> Predicate | None:
+        if len(piece) > SPELLING_SIZE_BYTES_MAX:
+            return None
+        literal = self._text.literal(piece) if isinstance(piece, str) else self._json_literal(piece)
+        return None if literal is None or literal.negated else literal.predicate
+
+    def _json_literal(self, piece: bytes) -> Literal | None:
         # A tag may stand for any number of members, and only some tags are constants.
-        if len(piece) > SPELLING_SIZE_BYTES_MAX or b"$" in piece:
+        if b"$" in piece:
             return None
         try:
             obj = msgspec.json.decode(b"{%b}" % piece)
             atom = expression_from_json(obj, self._limits)
-            literal = canonical_literal(atom, self._schema) if type(atom) is Atom else None
+            return canonical_literal(atom, self._schema) if type(atom) is Atom else None
         except (PubSubError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return None
-        return None if literal is None or literal.negated else literal.predicate

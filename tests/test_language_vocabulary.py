@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from vectors import load_vectors
 
 from pubsub_cluster.language import vocabulary
-from pubsub_cluster.language.compile import Compiler
 from pubsub_cluster.language.json_form import expression_to_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.vocabulary import UNNUMBERED, Conjunctions
 
 SMALL = Limits(nodes_per_subscription_max=90, string_size_bytes_max=3, name_size_bytes_max=3)
@@ -29,7 +29,7 @@ def check(conjunctions: Conjunctions, data: bytes, schema: Schema, limits: Limit
     found = conjunctions.read(data)
     if found is None:
         return False
-    expected = Compiler(schema, limits).normal_form(msgspec.json.decode(data))
+    expected = ExpressionReader(schema, limits).normalised(msgspec.json.decode(data))
     form = found.normal_form()
     assert form == expected
     kinds = [[type(part) for part in predicate] for predicate in form.predicates]
@@ -93,7 +93,8 @@ def test_the_usual_conjunctions_are_read(blank: bytes) -> None:
         b'{"and":[%b,{"attr":"b","op":"="}]}' % A,
         b'{"and":[{},{}]}',
         b'{"or":[%b,%b]}' % (A, B),
-        b'"a = 1"',
+        b'"a = 1',
+        b'"a = 1 OR b = 1"',
         b"",
         A[:-1],
     ],
