@@ -19,16 +19,18 @@ def room_at_most(change: Change, form: Form) -> CatalogueCounts:
     """Return a bound of what a change needs, from the size of its expression where nothing expands."""
     expression = change.expression or b""
     if isinstance(form, Conjunction):
-        form = form.normal_form()
-    if form.clauses is None or b"$" in expression:
+        clauses = 1
+        literals = predicates = len(form.numbers)
+    elif form.clauses is None or b"$" in expression:
         return room_for(new_row(change, form))
-    predicates = len(form.predicates)
+    else:
+        clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
     return CatalogueCounts(
         1,
         int(change.valid_from is not None or change.valid_until is not None),
         len(change.subscription_id.encode()),
-        len(form.clauses),
-        sum(map(len, form.clauses)),
+        clauses,
+        literals,
         predicates,
         2 * predicates + expression.count(b","),
         2 * len(expression) + len(change.owner.encode()),
@@ -67,7 +69,7 @@ def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
         item = item.body()
     if not isinstance(item, dict):
         raise ExpressionError("a subscription is a JSON object", seen=type(item).__name__, limit=sorted(keys))
-    unknown = item.keys() - keys
-    if unknown:
+    if not keys.issuperset(item):
+        unknown = item.keys() - keys
         raise ExpressionError("unknown key in a subscription", seen=sorted(unknown), limit=sorted(keys))
     return item

@@ -72,7 +72,7 @@ class Registry:
         self._metadata = MetadataTable()
         self.row_versions = RowVersions()
         looks = self._rows_of, self._named, self._live_row, self._ensure_room, self._live.__len__
-        self._staging = Staging(schema, limits, *looks, make_reader)
+        self._staging = Staging(schema, limits, self._live.find, *looks, make_reader)
 
     def stage_subscribe(self, item: Any) -> tuple[Change, dict[str, Any]]:
         """Stage a new subscription; return its change and the answer for its sender.
@@ -190,7 +190,20 @@ class Registry:
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
         """Make the next `change_count` staged changes visible: they are durable."""
-        self._apply(self._staging.take(change_count))
+        staged = self._staging.take(change_count)
+        if change_count != 1:
+            self._apply(staged)
+            return
+        # Array operations cost several times as much for a single change.
+        change, form = staged[0].change, staged[0].form
+        if form is None:
+            self._forget(change)
+        else:
+            _, _, handle, name, owner, _, valid_from, valid_until, _ = change
+            self._apply_one(change, self.catalogue.append(handle, name, owner, form, valid_from, valid_until))
+        self.version = change.version
+        self._staging.settle(staged)
+        self.live_count = len(self._live)
 
     def _apply(self, staged: list[Staged]) -> None:
         for removes, alike in itertools.groupby(staged, lambda entry: entry.form is None):
@@ -244,7 +257,7 @@ class Registry:
         self.removed_in_base += int(np.count_nonzero(rows < self.base_rows))
 
     def _forget(self, change: Change) -> None:
-        """Let a replayed removal take effect, if what it removes was taken over."""
+        """Apply one removal; in a replay, its subscription may have been skipped."""
         if self._live.find(change.subscription_id) >= 0:
             self._remove(self._live.remove(change.subscription_id), change.version)
             self._metadata.put(change.subscription_id, None)

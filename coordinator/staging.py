@@ -40,7 +40,7 @@ from pubsub_cluster.language.subscription import (
     encode_metadata,
     window_given,
 )
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.values import check_name, utf8_size_bytes
 from pubsub_cluster.language.vocabulary import Conjunction
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
 from pubsub_cluster.shm.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
@@ -76,7 +76,7 @@ class Staging:
     ----------
     schema : Schema
     limits : Limits
-    find_rows : callable
+    find_row, find_rows : callable
         Rows of the subscriptions that batches see now under some ids; -1 where there is none.
     named : callable
         Handles and owners of the subscriptions of such rows.
@@ -100,6 +100,7 @@ class Staging:
         self,
         schema: Schema,
         limits: Limits,
+        find_row: Callable[[str], int],
         find_rows: Callable[[Sequence[str]], list[int]],
         named: Callable[[Sequence[int]], tuple[list[int], list[str]]],
         live_of: Callable[[int, str], Live],
@@ -113,6 +114,7 @@ class Staging:
         self.next_handle = 1
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
+        self._find_row = find_row
         self._find_rows = find_rows
         self._named = named
         self._live_of = live_of
@@ -343,7 +345,7 @@ class Staging:
             if change.operation == UNSUBSCRIBE:
                 return None
             return Live(change.handle, change.owner, change.valid_from, change.valid_until, change.metadata)
-        (row,) = self._find_rows([name])
+        row = self._find_row(name)
         return None if row < 0 else self._live_of(row, name)
 
     def _form(self, body: dict[str, Any]) -> tuple[Form, bytes]:
@@ -356,12 +358,15 @@ class Staging:
             if form is not None:
                 return form, expression
             given = decoded(expression)
+        elif type(given) is str and utf8_size_bytes(given) >= 0:
+            expression = msgspec.json.encode(given)
+            return self.expressions.conjunction(expression) or self.expressions.normalised(given), expression
         return self.expressions.normalised(given), msgspec.json.encode(given)
 
     def _take_room(self, change: Change, form: Form) -> CatalogueCounts:
         """Make sure, before it is durable, that the catalogue can hold the change beside all staged ones."""
         room = room_at_most(change, form)
-        all_rooms = CatalogueCounts(*map(add, self.room, room))
+        all_rooms = room if self.room is NO_COUNTS else CatalogueCounts._make(map(add, self.room, room))
         self._ensure_room(all_rooms)
         self.room = all_rooms
         return room
@@ -379,6 +384,10 @@ class Staging:
         if not staged:
             return
         overlay = self._overlay
+        if staged[-1].change.version == self.next_version - 1:  # nothing else is staged
+            overlay.clear()
+            self.room, self._staged_live = NO_COUNTS, 0
+            return
         changes = [entry.change for entry in staged]
         self._staged_live -= sum([ADDED[change.operation] for change in changes])
         for change in changes:

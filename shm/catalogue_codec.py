@@ -1,17 +1,12 @@
 """Canonical predicates as numbers in columns, and back.
 
-Encoding goes column by column over many predicates at once: per predicate it costs a microsecond or two.
 A predicate that comes back is equal to the one that went in (an integral number comes back as int).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import chain
-from typing import Any
-
-import numpy as np
-import numpy.typing as npt
+from typing import Any, TypeAlias
 
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key, number_of_key
@@ -42,7 +37,9 @@ FLAG_IGNORE_CASE = 4
 FLAG_HAS_LO = 8
 FLAG_HAS_HI = 16
 
-_CONSTANT_COLUMNS = ("constant_kind", "constant_whole", "constant_part", "constant_size")
+Record: TypeAlias = tuple[int | float, ...]
+PREDICATE_COLUMNS = tuple(name for name in CatalogueColumns._fields if name.startswith("predicate_"))
+CONSTANT_COLUMNS = ("constant_kind", "constant_whole", "constant_part", "constant_size")
 _OPERATOR_NUMBER = {name: number for number, name in enumerate(TEXT_OPERATOR_NAMES)}
 _NO_END = (0, 0.0)
 
@@ -64,8 +61,8 @@ class Heap:
 
 def encode_predicates(
     predicates: Sequence[Predicate], number_of: Callable[[str], int], constant_count: int, heap: Heap
-) -> tuple[dict[str, Sequence[Any]], int]:
-    """Return the column values of new predicates and of their constants, and the number of constants after.
+) -> tuple[list[Record], list[Record]]:
+    """Return new predicates and their constants as records of `PREDICATE_COLUMNS` and `CONSTANT_COLUMNS`.
 
     Parameters
     ----------
@@ -77,18 +74,14 @@ def encode_predicates(
     heap : Heap
         Takes the bytes of texts.
     """
-    if not predicates:
-        return {}, constant_count
-    kinds, names, value_kinds, los, his, lo_open, hi_open, members, operators, folded, others = zip(
-        *predicates, strict=True
-    )
-    constants: list[tuple[int, int, float, int]] = []
+    records: list[Record] = []
+    constants: list[Record] = []
 
     def add_constant(kind: ValueKind, constant: CanonicalConstant) -> None:
         if isinstance(constant, bytes):
-            constants.append((kind, heap.add(constant), 0.0, len(constant)))
+            constants.append((int(kind), heap.add(constant), 0.0, len(constant)))
         else:
-            constants.append((kind, *number_key(constant), 0))
+            constants.append((int(kind), *number_key(constant), 0))
 
     def end_key(end: CanonicalConstant | None) -> tuple[int, float]:
         if end is None:
@@ -98,50 +91,28 @@ def encode_predicates(
             return constant_count + len(constants) - 1, 0.0
         return number_key(end)
 
-    # Most ends are integers, or both ends the same object; the general way costs twice as much.
-    lo_keys = [(lo, 0.0) if type(lo) is int else end_key(lo) for lo in los]
-    hi_keys = [
-        lo_key if hi is lo else (hi, 0.0) if type(hi) is int else end_key(hi)
-        for lo, hi, lo_key in zip(los, his, lo_keys, strict=True)
-    ]
-    member_counts = np.array(list(map(len, members)), np.int64)
-    member_start = constant_count + len(constants) + np.cumsum(member_counts) - member_counts
-    for kind, constant in chain.from_iterable(members):
-        add_constant(kind, constant)
-    values: dict[str, Any] = {
-        "predicate_kind": kinds,
-        "predicate_attribute": [-1 if name is None else number_of(name) for name in names],
-        "predicate_other": [-1 if name is None else number_of(name) for name in others],
-        "predicate_value_kind": [kind or 0 for kind in value_kinds],
-        "predicate_flags": _flags(lo_open, hi_open, folded, los, his),
-        "predicate_operator": [_OPERATOR_NUMBER[operator] for operator in operators],
-        "predicate_constant_start": member_start,
-        "predicate_constant_count": member_counts,
-    }
-    values["predicate_lo_whole"], values["predicate_lo_part"] = zip(*lo_keys, strict=True)
-    values["predicate_hi_whole"], values["predicate_hi_part"] = zip(*hi_keys, strict=True)
-    if constants:
-        values |= zip(_CONSTANT_COLUMNS, zip(*constants, strict=True), strict=True)
-    return values, constant_count + len(constants)
-
-
-def _flags(
-    lo_open: Sequence[bool],
-    hi_open: Sequence[bool],
-    folded: Sequence[bool],
-    los: Sequence[CanonicalConstant | None],
-    his: Sequence[CanonicalConstant | None],
-) -> npt.NDArray[np.uint8]:
-    flags = np.zeros(len(los), np.uint8)
-    for flag, holds in (
-        (FLAG_LO_OPEN, lo_open),
-        (FLAG_HI_OPEN, hi_open),
-        (FLAG_IGNORE_CASE, folded),
-        (FLAG_HAS_LO, [lo is not None for lo in los]),
-        (FLAG_HAS_HI, [hi is not None for hi in his]),
-    ):
-        flags[np.array(holds, np.bool_)] |= flag
-    return flags
+    for kind, name, value_kind, lo, hi, lo_open, hi_open, members, operator, folded, other in predicates:
+        lo_key = end_key(lo)
+        hi_key = lo_key if hi is lo else end_key(hi)
+        flags = FLAG_LO_OPEN * lo_open | FLAG_HI_OPEN * hi_open | FLAG_IGNORE_CASE * folded
+        flags |= FLAG_HAS_LO * (lo is not None) | FLAG_HAS_HI * (hi is not None)
+        records.append(
+            (
+                int(kind),
+                -1 if name is None else number_of(name),
+                -1 if other is None else number_of(other),
+                int(value_kind or 0),
+                flags,
+                _OPERATOR_NUMBER[operator],
+                *lo_key,
+                *hi_key,
+                constant_count + len(constants),
+                len(members),
+            )
+        )
+        for member in members:
+            add_constant(*member)
+    return records, constants
 
 
 def decode_predicate(

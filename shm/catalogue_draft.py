@@ -12,10 +12,17 @@ from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.vocabulary import UNNUMBERED, Conjunction, Vocabulary
 from pubsub_cluster.shm.catalogue_bulk import RowColumns, numbered_literals
-from pubsub_cluster.shm.catalogue_codec import Heap, encode_predicates
-from pubsub_cluster.shm.catalogue_store import CatalogueColumns, CatalogueCounts
+from pubsub_cluster.shm.catalogue_codec import (
+    CONSTANT_COLUMNS,
+    PREDICATE_COLUMNS,
+    Heap,
+    Record,
+    encode_predicates,
+)
+from pubsub_cluster.shm.catalogue_store import CatalogueColumns, CatalogueCounts, CatalogueStore
 
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
+_Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
 
 
 class NumberedRows(NamedTuple):
@@ -115,8 +122,8 @@ class Draft:
         self._heap = Heap(counts.heap)
         self._vocabularies: list[Vocabulary] = []  # that were told numbers of new predicates
         self.new_predicates: list[Predicate] = []
-        self._new_attributes: list[tuple[str, int, int]] = []  # name, heap start, size
-        self._new_owners: list[tuple[str, int, int]] = []
+        self._new_attributes: dict[str, Record] = {}  # heap start and size, by name
+        self._new_owners: dict[str, Record] = {}
 
     def forget(self) -> None:
         """Take back all that has been interned."""
@@ -124,9 +131,9 @@ class Draft:
             vocabulary.forget_literals()
         for predicate in self.new_predicates:
             del self._literals[predicate]
-        for name, _, _ in self._new_attributes:
+        for name in self._new_attributes:
             del self._attributes[name]
-        for name, _, _ in self._new_owners:
+        for name in self._new_owners:
             del self._owners[name]
 
     def collect(self, rows: NewRows, columns: CatalogueColumns) -> tuple[Slices, CatalogueCounts]:
@@ -174,9 +181,7 @@ class Draft:
     def slices_of(self, rows: NumberedRows, columns: CatalogueColumns) -> tuple[Slices, CatalogueCounts]:
         """The same for rows that are numbered already, what they are numbered by included."""
         counts = self._counts
-        predicate_values, constant_count = encode_predicates(
-            self.new_predicates, self._number_of_attribute, counts.constants, self._heap
-        )
+        tables, shared_counts = self._shared_items()
         slices: Slices = []
 
         def put(name: str, start: int, values: Sequence[Any] | npt.NDArray[Any]) -> npt.NDArray[Any]:
@@ -203,15 +208,9 @@ class Draft:
         put("literal_start", counts.clauses + 1, ends(counts.literals, rows.literal_counts))
         put("literal", counts.literals, rows.literals)
         put("id_text", counts.id_bytes, np.frombuffer(rows.id_bytes, np.uint8))
-        starts = {"predicate": counts.predicates, "constant": counts.constants}
-        for name, values in predicate_values.items():
-            put(name, starts[name.partition("_")[0]], values)
-        for kind, start, new in (
-            ("attribute", counts.attributes, self._new_attributes),
-            ("owner", counts.owners, self._new_owners),
-        ):
-            put(f"{kind}_name_start", start, [heap_start for _, heap_start, _ in new])
-            put(f"{kind}_name_size", start, [size for _, _, size in new])
+        for names, start, records in tables:
+            for name, values in zip(names, zip(*records, strict=True), strict=True):
+                put(name, start, values)
         heap = b"".join(self._heap.pieces)
         put("heap", counts.heap, np.frombuffer(heap, np.uint8))
         return slices, CatalogueCounts(
@@ -220,11 +219,75 @@ class Draft:
             counts.id_bytes + len(rows.id_bytes),
             counts.clauses + len(rows.literal_counts),
             counts.literals + len(rows.literals),
-            counts.predicates + len(self.new_predicates),
-            constant_count,
-            counts.heap + len(heap),
-            counts.attributes + len(self._new_attributes),
-            counts.owners + len(self._new_owners),
+            *shared_counts,
+        )
+
+    def write_row(self, row: NewRow, store: CatalogueStore) -> CatalogueCounts:
+        """Write one row value by value, which is much faster than slices; return the counts afterwards."""
+        handle, name, owner, form, valid_from, valid_until = row
+        counts, columns = self._counts, store.columns
+        owner_idx = self.number_of_owner(owner)
+        if isinstance(form, Conjunction):
+            literals = self._number_conjunction(form)
+            literal_counts, is_program = [len(literals)], False
+        else:
+            _, literal_counts, literals, _ = self._number_forms([form])
+            is_program = form.clauses is None
+        tables, shared_counts = self._shared_items()
+        id_bytes = name.encode()
+        has_window = valid_from is not None or valid_until is not None
+        after = CatalogueCounts(
+            counts.rows + 1,
+            counts.windows + has_window,
+            counts.id_bytes + len(id_bytes),
+            counts.clauses + len(literal_counts),
+            counts.literals + len(literals),
+            *shared_counts,
+        )
+        store.make_room(after)
+        columns.handle[counts.rows] = handle
+        columns.owner[counts.rows] = owner_idx
+        columns.id_start[after.rows] = after.id_bytes
+        columns.id_text.data[counts.id_bytes : after.id_bytes] = id_bytes
+        columns.clause_start[after.rows] = 2 * after.clauses + is_program
+        end = counts.literals
+        for clause, literal_count in enumerate(literal_counts, counts.clauses + 1):
+            end += literal_count
+            columns.literal_start[clause] = end
+        columns.literal[counts.literals : end] = literals
+        if has_window:
+            columns.window_row[counts.windows] = counts.rows
+            columns.window_from[counts.windows] = INT64_MIN if valid_from is None else valid_from
+            columns.window_until[counts.windows] = INT64_MAX if valid_until is None else valid_until
+        for names, start, records in tables:
+            for item, record in enumerate(records, start):
+                for column, value in zip(names, record, strict=True):
+                    getattr(columns, column)[item] = value
+        if self._heap.pieces:
+            columns.heap.data[counts.heap : after.heap] = b"".join(self._heap.pieces)
+        return after
+
+    def _shared_items(self) -> tuple[list[_Table], tuple[int, int, int, int, int]]:
+        """Encode new predicates and names; return them, and the new counts from `predicates` on."""
+        counts = self._counts
+        if not self.new_predicates and not self._new_owners:
+            return [], counts[5:]
+        predicates, constants = encode_predicates(
+            self.new_predicates, self._number_of_attribute, counts.constants, self._heap
+        )
+        attributes, owners = list(self._new_attributes.values()), list(self._new_owners.values())
+        tables: list[_Table] = [
+            (PREDICATE_COLUMNS, counts.predicates, predicates),
+            (CONSTANT_COLUMNS, counts.constants, constants),
+            (("attribute_name_start", "attribute_name_size"), counts.attributes, attributes),
+            (("owner_name_start", "owner_name_size"), counts.owners, owners),
+        ]
+        return [table for table in tables if table[2]], (
+            counts.predicates + len(predicates),
+            counts.constants + len(constants),
+            self._heap.end,
+            counts.attributes + len(attributes),
+            counts.owners + len(owners),
         )
 
     def _number_forms(
@@ -307,10 +370,10 @@ class Draft:
     def _number_of_attribute(self, name: str) -> int:
         return self._intern_name(name, self._attributes, self._new_attributes)
 
-    def _intern_name(self, name: str, known: dict[str, int], new: list[tuple[str, int, int]]) -> int:
+    def _intern_name(self, name: str, known: dict[str, int], new: dict[str, Record]) -> int:
         found = known.get(name)
         if found is None:
             text = name.encode()
             found = known[name] = len(known)
-            new.append((name, self._heap.add(text), len(text)))
+            new[name] = self._heap.add(text), len(text)
         return found

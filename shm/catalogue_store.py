@@ -6,6 +6,7 @@ size from what has been appended. Pools (all but the rows) are sized generously,
 
 from __future__ import annotations
 
+from operator import gt
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
@@ -196,6 +197,8 @@ class CatalogueStore:
         SegmentError
             No memory; says need and free.
         """
+        if not any(map(gt, counts, self._reserved.values())):
+            return
         for symbol, needed, capacity in zip(counts._fields, counts, self.capacity, strict=True):
             if needed > capacity:
                 raise _full(symbol, needed, capacity)

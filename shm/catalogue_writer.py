@@ -20,6 +20,7 @@ import numpy.typing as npt
 from pubsub_cluster.language.errors import LimitError, SegmentError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.vocabulary import Conjunction
 from pubsub_cluster.shm.catalogue_bulk import RowColumns
 from pubsub_cluster.shm.catalogue_draft import Draft, NewRow, NewRows, Slices
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue, known_items
@@ -126,8 +127,8 @@ class CatalogueWriter:
         SegmentError
             No shared memory left.
         """
-        wanted = CatalogueCounts(*map(add, self._counts, needed))
-        if any(map(gt, wanted, self._ensured)):
+        if any(map(gt, map(add, self._counts, needed), self._ensured)):
+            wanted = CatalogueCounts(*map(add, self._counts, needed))
             ahead = CatalogueCounts(
                 *(
                     max(have, want, min(most, want + want // ROOM_AHEAD_SHARE + ROOM_AHEAD_ITEMS))
@@ -141,17 +142,26 @@ class CatalogueWriter:
                 self._store.make_room(ahead)
             self._ensured = ahead
 
+    @fault_point("catalogue.append")
     def append(
         self,
         handle: int,
         subscription_id: str,
         owner: str | None,
-        form: NormalForm,
+        form: NormalForm | Conjunction,
         valid_from: int | None = None,
         valid_until: int | None = None,
     ) -> int:
         """Append one subscription and return its row; see `append_many`."""
-        return self.append_many([NewRow(handle, subscription_id, owner, form, valid_from, valid_until)])
+        row = NewRow(handle, subscription_id, owner, form, valid_from, valid_until)
+        draft = Draft(self._counts, self._literals, self._attributes, self._owners)
+        try:
+            self._counts = draft.write_row(row, self._store)
+        except BaseException:
+            draft.forget()
+            raise
+        self.predicates += draft.new_predicates
+        return self._counts.rows - 1
 
     def append_many(self, new_rows: Iterable[NewRow]) -> int:
         """Append subscriptions; return the row of the first one (they follow each other).

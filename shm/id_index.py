@@ -31,6 +31,7 @@ SLOTS = 16
 LOAD = 6
 """Ids per bucket, on average; where a bucket waits to be split it is up to twice as many."""
 MANY_IDS = 8  # fewer are done one by one
+SPLIT_AT_ONCE = 16  # buckets: hardly slower than splitting one
 FIRST_BITS = 10  # of the number of buckets, at least; they are no bits of the tag
 TAG_BITS = 31
 FILLED_AT_ONCE = 1 << 16
@@ -109,7 +110,8 @@ class IdIndex:
 
     def add(self, text_id: str, row: int) -> None:
         """Enter an id that is not there yet."""
-        self._grow(self._count + 1)
+        if self._count >= LOAD * (self._doubled + self._split):
+            self._grow(self._count + LOAD * SPLIT_AT_ONCE)
         first, tag = self._home(text_id)
         tags = self._tag_at[first : first + SLOTS].tolist()
         if 0 in tags:

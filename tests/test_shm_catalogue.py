@@ -364,3 +364,24 @@ def test_counts_are_the_length_symbols() -> None:
     assert CatalogueCounts._fields == length_symbols("catalogue")
     with pytest.raises(LimitError):
         capacity_for(1 << 31)
+
+
+@settings(max_examples=40, derandomize=True)
+@given(
+    st.lists(st.tuples(names, st.none() | names, forms(), *[st.none() | st.integers(0, 9)] * 2), max_size=4)
+)
+def test_append_writes_the_same_columns_as_append_many(fields: list[Any]) -> None:
+    one, many = CatalogueWriter.in_memory(8), CatalogueWriter.in_memory(8)
+    for handle, values in enumerate(fields * 2):
+        assert one.append(handle, *values) == many.append_many([NewRow(handle, *values)])
+    assert (one.counts(), one.predicates, contents(one)) == (many.counts(), many.predicates, contents(many))
+
+
+def test_a_refused_single_append_leaves_no_predicate_or_name_behind() -> None:
+    writer, expected = CatalogueWriter.in_memory(2), CatalogueWriter.in_memory(2)
+    with pytest.raises(LimitError):
+        writer.append(1, "x" * (writer.capacity.id_bytes + 1), "owner", exists("a"))
+    for catalogue in (writer, expected):
+        catalogue.append(*row(2, exists("b"), owner="other"))
+        catalogue.append(*row(3, exists("a")))
+    assert contents(writer) == contents(expected)
