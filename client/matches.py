@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from pubsub_cluster.language.errors import ProtocolError, PubSubError, error_from_dict
 from pubsub_cluster.language.protocol import Answer, Buffer, Message
 
+SPLIT_IDS_MIN = 64  # fewer are faster to decode one by one
 _OFFSET, _HANDLE = np.dtype(np.int64), np.dtype(np.uint64)
 
 
@@ -72,6 +73,9 @@ class Matches:
         """Return the ids of one event's matching subscriptions, in the order of their handles."""
         if self.ids is None:
             raise ValueError("this batch was published without ids; publish it with ids=True")
+        offsets = self.offsets
+        if offsets is not None and 0 <= event_idx < self.event_count:  # called per event: no further call
+            return self.ids[offsets.item(event_idx) : offsets.item(event_idx + 1)]
         first, stop = self._bounds(event_idx)
         return self.ids[first:stop]
 
@@ -224,9 +228,21 @@ def _offsets(
 
 def _ids(buffers: list[Buffer], match_count: int) -> list[str]:
     size_bytes = memoryview(buffers[3]).nbytes if len(buffers) > 3 else 0
-    offsets = _offsets(buffers, 2, match_count, size_bytes)[0].tolist()
-    data = bytes(buffers[3]) if len(buffers) > 3 else b""
-    return [data[first:stop].decode() for first, stop in pairwise(offsets)]
+    offsets = _offsets(buffers, 2, match_count, size_bytes)[0]
+    return decode_ids(offsets, bytes(buffers[3]) if len(buffers) > 3 else b"")
+
+
+def decode_ids(offsets: NDArray[np.int64], data: bytes) -> list[str]:
+    """Return the texts ``data[offsets[i]:offsets[i + 1]]``, which cover all of the UTF-8 in `data`."""
+    count = len(offsets) - 1
+    if count < SPLIT_IDS_MIN or b"\0" in data:
+        return [data[first:stop].decode() for first, stop in pairwise(offsets.tolist())]
+    # With a NUL between the ids, one decode and one split make all the strings.
+    is_text = np.ones(len(data) + count - 1, np.bool_)
+    is_text[offsets[1:-1] + np.arange(count - 1)] = False
+    separated = np.zeros(len(is_text), np.uint8)
+    separated[is_text] = np.frombuffer(data, np.uint8)
+    return str(separated.data, "utf-8").split("\0")
 
 
 def _refused(header: Mapping[str, Any]) -> dict[int, PubSubError]:
