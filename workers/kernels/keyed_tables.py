@@ -14,10 +14,9 @@ from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.tables import Index
 
 PREDICATES, SETS, SET_LABELS, CLAUSES, LITERALS, KEYS, ENTRIES, LONGEST, NEEDED = range(9)
-PRUNED, SEVERAL_CLAUSES, USED_SIZE = range(9, 12)
+PRUNED, USED_SIZE = range(9, 11)
 """Places of `KeyedTables.used`: how much of each array is in use, the room of the longest list, clauses of a
-row that found no room, the last version at which a row that was left out was removed, and clauses of rows
-that have several."""
+row that found no room, and the last version at which a row that was left out was removed."""
 
 ROW_CLAUSES_MAX = 16
 ROW_LITERALS_MAX = 64
@@ -88,8 +87,7 @@ HUNG_PAIRS, HUNG_SINGLE = 1, 2
 class KeyedFacts(NamedTuple):
     """The labels of two events, one with an even number and one with an odd one, half the array each.
 
-    Between events all labels and codes are 0. For events together (`keyed_together`) `label_of` is longer: it
-    has those of all lanes.
+    Between events all labels and codes are 0.
     """
 
     label_of: Any  # int32[2 * A]
