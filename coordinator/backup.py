@@ -53,7 +53,7 @@ def write_backup(connection: sqlite3.Connection, task: KeeperTask, found: LiveCh
         The file cannot be written; what had its name before is as it was.
     """
     path = Path(task.path)
-    _check_place(path)
+    check_backup_path(path)
     facts = {
         "version": task.version,
         "next_handle": max(task.next_handle, found.next_handle),
@@ -68,7 +68,7 @@ def write_backup(connection: sqlite3.Connection, task: KeeperTask, found: LiveCh
     return {**{name: facts[name] for name in ("version", "subscriptions")}, "size_bytes": size_bytes}
 
 
-def _check_place(path: Path) -> None:
+def check_backup_path(path: Path) -> None:
     """Refuse to take the place of anything but a file of this kind, or of an empty one."""
     if not path.exists():
         return

@@ -135,6 +135,22 @@ def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
     return _rows_payload("json", lines, {})
 
 
+def payload_from_documents(format: str, documents: list[bytes]) -> Payload:
+    """Return a payload of events that are encoded already, as ``json`` or ``msgpack``."""
+    return _rows_payload(format, documents, {})
+
+
+def document_from_dict(event: dict[str, Any]) -> bytes:
+    """Return one event as MessagePack; raises `EventError` if `payload_from_dicts` refuses it."""
+    try:
+        return _ENCODER.encode(event)
+    except ENCODE_ERRORS:
+        _, buffers, refused = payload_from_dicts([event])
+    if refused:
+        raise refused[0]
+    return bytes(buffers[1])
+
+
 def payload_from_columns(columns: Any) -> Payload:
     """Return a payload of events given as columns of equal length.
 

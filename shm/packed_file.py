@@ -52,11 +52,14 @@ class PackedWriter:
         What has this name is replaced by `finish`, not before.
     kind : str
         What the file is; `PackedFile` asks for it.
+    concurrent : bool
+        Others may write the same path meanwhile: use a temporary name that no one else has.
     """
 
-    def __init__(self, path: Path, kind: str) -> None:
+    def __init__(self, path: Path, kind: str, concurrent: bool = False) -> None:
         self._path = path
-        self._part = path.with_name(path.name + PART_SUFFIX)
+        unique = f".{os.urandom(6).hex()}" if concurrent else ""
+        self._part = path.with_name(path.name + unique + PART_SUFFIX)
         self._kind = kind
         self._sections: list[dict[str, Any]] = []
         self._waiting_bytes = 0  # written since the last synchronisation

@@ -99,7 +99,8 @@ class ClusterAdapter:
 class EngineAdapter:
     """The engine of this process as the vector runner's `Matcher`; rebuilds before every other batch."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, rebuilds: bool = True) -> None:
+        self._rebuilds = rebuilds
         self._engine = engine
         self._batches = 0
 
@@ -121,7 +122,7 @@ class EngineAdapter:
 
     def publish(self, events: Sequence[Any], at: int | None) -> list[list[str] | PubSubError]:
         self._batches += 1
-        if self._batches % 2 == 0:
+        if self._rebuilds and self._batches % 2 == 0:
             self._engine.rebuild()
         return _results(self._engine.publish(list(events), at=at, ids=True), "")
 

@@ -255,3 +255,18 @@ def _command(pid: int) -> str:
 def _harmless(pid: int) -> bool:
     command = _command(pid).encode()
     return any(name in command for name in HARMLESS_COMMANDS)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def engines_use_kernels() -> Iterator[None]:
+    """Keep small engines from answering with the naive matcher, which tests compare them with."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("pubsub_cluster.embedded.matcher.INTERPRETED_S_MAX", 0.0)
+        yield
+
+
+@pytest.fixture
+def interpreted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let small engines answer without kernels, however long it takes."""
+    monkeypatch.setattr("pubsub_cluster.embedded.matcher.INTERPRETED_S_MAX", float("inf"))
+    monkeypatch.setattr("pubsub_cluster.embedded.interpreter.CALL_S_MAX", float("inf"))

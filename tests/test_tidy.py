@@ -87,6 +87,7 @@ CONFINED = {
 def sources() -> tuple[Path, ...]:
     """Every module of the package, in the folders where git has it."""
     found = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
+    found += (ROOT / "pubsub_cluster" / "embedded").glob("*.py")
     return tuple(sorted([*found, *(ROOT / "pubsub_cluster").glob("*.py")]))
 
 
@@ -244,7 +245,7 @@ def test_no_kernel_uses_fastmath() -> None:
 def test_the_package_list_is_complete() -> None:
     """A package that is missing from pyproject.toml works here and is silently absent from the wheel."""
     setuptools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    on_disk = {"pubsub_cluster"}
+    on_disk = {"pubsub_cluster", "pubsub_cluster.embedded"}
     for folder in FOLDERS:
         for init in (ROOT / folder).rglob("__init__.py"):
             on_disk.add("pubsub_cluster." + ".".join(init.parent.relative_to(ROOT).parts))

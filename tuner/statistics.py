@@ -109,7 +109,14 @@ class EventSample:
         if not len(accepted):
             return 0
         most = max(self._events_per_batch_max, (self._event_count_max - self.event_count) // 2)
-        picked = accepted[:: -(-len(accepted) // most)]
+        return self._keep(raw, accepted[:: -(-len(accepted) // most)])
+
+    def add_all(self, raw: RawBatch) -> None:
+        """Take every accepted event of a batch that is a sample already."""
+        if raw.event_count > len(raw.refused):
+            self._keep(raw, accepted_events(raw))
+
+    def _keep(self, raw: RawBatch, picked: I8) -> int:
         while self._batches and self.event_count + len(picked) > self._event_count_max:
             self.event_count -= self._batches.popleft().event_count
         self._batches.append(pick_events(raw, picked))

@@ -1,0 +1,352 @@
+"""The public methods of `Engine`, and the lock that makes them thread-safe."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Self
+
+import orjson
+
+from pubsub_cluster.client.catalogue import Listed
+from pubsub_cluster.client.changes import KEEP, Keep, Subscription, subscription_from
+from pubsub_cluster.client.matches import Matches
+from pubsub_cluster.client.publishing import payload_of
+from pubsub_cluster.coordinator.clock import Clock, check_instant
+from pubsub_cluster.embedded import saving
+from pubsub_cluster.embedded.inputs import Event, change_items, chunks_of, document_of, written_form
+from pubsub_cluster.embedded.matcher import Matcher
+from pubsub_cluster.embedded.results import Explanation, Subscribed
+from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.batch import check_payload, decode_payload, event_values
+from pubsub_cluster.language.errors import CallerError, PubSubError
+from pubsub_cluster.language.explain import explain
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.payload import payload_from_documents
+from pubsub_cluster.language.protocol import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.subscription import decoded
+
+PRIVATE_ROWS_MAX = 1 << 20
+
+
+class Engine:
+    """Subscriptions and matching in this process. It indexes and compacts itself, and threads may share it.
+
+    Parameters
+    ----------
+    schema : Schema
+    limits : Limits
+    rows_max : int
+        The most subscriptions at one time; removed and replaced ones do not count.
+    injected_clock : bool
+        Judge validity by the ``at`` of each `match` and `publish` instead of the system's clock.
+    sampling : bool
+        Keep a sample of the events, to fit the index to them.
+    """
+
+    def __init__(
+        self,
+        schema: Schema = EMPTY_SCHEMA,
+        limits: Limits = DEFAULT_LIMITS,
+        rows_max: int = PRIVATE_ROWS_MAX,
+        injected_clock: bool = False,
+        sampling: bool = True,
+    ) -> None:
+        self._lock = threading.Lock()
+        self._save_lock = threading.Lock()  # keeps an older state from replacing a newer one
+        self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1))
+        self._registry = self._table.registry
+        self._matcher = Matcher(self._table, sampling)
+        self._clock = Clock(injected_clock)
+        self._has_injected_clock = injected_clock
+
+    # -- changes -----------------------------------------------------------------------------------
+
+    def subscribe(
+        self,
+        expression: Any,
+        *,
+        id: str | None = None,
+        owner: str | None = None,
+        valid_from: int | None = None,
+        valid_until: int | None = None,
+        metadata: Mapping[str, Any] | None = None,
+    ) -> Subscribed:
+        """Make a subscription; return its id, handle, number of clauses and whether it can never match.
+
+        The arguments are those of `Client.subscribe`.
+
+        Raises
+        ------
+        CallerError
+            The expression is not well formed, or the id exists; nothing is changed.
+        """
+        item = {"id": id, "expr": written_form(expression)}
+        if valid_from is not None or valid_until is not None:
+            item.update(valid_from=valid_from, valid_until=valid_until)
+        if owner is not None:
+            item["owner"] = owner
+        if metadata is not None:
+            item["metadata"] = metadata
+        with self._lock:
+            return Subscribed(self._table.change(self._registry.stage_subscribe, item))
+
+    def subscribe_many(
+        self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
+    ) -> list[Subscription | PubSubError]:
+        """Make many subscriptions; a refused item has its error in its place and does not stop the others.
+
+        Parameters
+        ----------
+        items : iterable of mapping
+            Each has ``expr``, and may have ``id owner valid_from valid_until metadata``.
+        on_progress : callable, optional
+            Called with the number of items done so far, once per 2,000.
+        """
+        return self._change_many(Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, items, on_progress)
+
+    def update(
+        self,
+        id: str,
+        expression: Any,
+        *,
+        metadata: Mapping[str, Any] | Keep | None = KEEP,
+        **window: int | Keep | None,
+    ) -> Subscribed:
+        """Replace an expression, and ``metadata``, ``valid_from`` and ``valid_until`` where given."""
+        item = {"id": id, "expr": written_form(expression), "metadata": metadata, **window}
+        given = {name: value for name, value in item.items() if value is not KEEP}
+        with self._lock:
+            return Subscribed(self._table.change(self._registry.stage_update, given))
+
+    def update_many(
+        self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
+    ) -> list[Subscription | PubSubError]:
+        """Replace many subscriptions; items as in `subscribe_many`, with ``id`` and without ``owner``."""
+        return self._change_many(Op.UPDATE, UPDATE_ITEM_FIELDS, items, on_progress)
+
+    def unsubscribe(self, id: str) -> None:
+        """Remove a subscription; raises `UnknownIdError`."""
+        with self._lock:
+            self._table.change(self._registry.stage_unsubscribe, id)
+
+    def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
+        """Remove many subscriptions; return an error or None for each id."""
+        results: list[PubSubError | None] = []
+        for chunk in chunks_of(ids):
+            with self._lock:
+                answers = self._table.change_many(Op.UNSUBSCRIBE, chunk)
+            results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
+        return results
+
+    def _change_many(
+        self,
+        op: Op,
+        fields: Fields,
+        items: Iterable[Mapping[str, Any]],
+        on_progress: Callable[[int], None] | None,
+    ) -> list[Subscription | PubSubError]:
+        results: list[Subscription | PubSubError] = []
+        for chunk in chunks_of(items):  # the caller's iterator and callback run without the lock
+            checked = change_items(chunk, fields)
+            usable = [item for item in checked if not isinstance(item, PubSubError)]
+            with self._lock:
+                answers = iter(self._table.change_many(op, usable))
+            for item in checked:
+                answer = item if isinstance(item, PubSubError) else next(answers)
+                results.append(answer if isinstance(answer, PubSubError) else subscription_from(answer))
+            if on_progress is not None:
+                on_progress(len(results))
+        return results
+
+    # -- events ------------------------------------------------------------------------------------
+
+    def match(self, event: Event, *, at: int | None = None) -> list[str]:
+        """Return the ids of the subscriptions that match one event, oldest first.
+
+        Parameters
+        ----------
+        event : dict, or one JSON object as bytes or text
+        at : int, optional
+            Time of acceptance; only with an injected clock.
+
+        Raises
+        ------
+        EventError, LimitError
+            The event is refused.
+        """
+        format, document = document_of(event)
+        if at is not None:
+            check_instant("at", at)
+            if not self._has_injected_clock:
+                raise CallerError(
+                    "this engine judges validity by the system's clock",
+                    seen=at,
+                    remedy="Leave out `at`, or create the Engine with injected_clock=True.",
+                )
+        with self._lock:
+            rows = self._matcher.match_document(format, document, self._clock.at(at))
+            ids: list[str] = self._table.ids.take(rows).tolist()
+            return ids
+
+    def publish(self, batch: Any, *, at: int | None = None, ids: bool = False) -> Matches:
+        """Match a batch; an event that is refused has its error in `Matches.refused`.
+
+        Parameters
+        ----------
+        batch : list of dict, mapping of str to array, or bytes
+        at : int, optional
+            Time of acceptance; only with an injected clock.
+        ids : bool
+            Return text ids too.
+        """
+        table, payload = self._table, payload_of(batch)
+        check_payload(payload.header, payload.buffers, table.limits)
+        with self._lock:
+            offsets, rows, refused = self._matcher.match_batch(payload, self._clock.at(at))
+            return Matches(
+                len(offsets) - 1,
+                len(rows),
+                offsets,
+                table.reader.columns.handle.take(rows),
+                offsets[1:] - offsets[:-1],
+                {**refused, **payload.refused},
+                self._matcher.generation,
+                self._registry.version,
+                table.ids.take(rows).tolist() if ids else None,
+            )
+
+    def explain(self, id: str, event: Event, *, at: int | None = None) -> Explanation:
+        """Return why a subscription matches an event or does not, now or at the time `at`.
+
+        Raises
+        ------
+        UnknownIdError, EventError, LimitError
+        """
+        table = self._table
+        if at is not None:
+            check_instant("at", at)
+        format, document = document_of(event)
+        header, buffers, _ = payload_from_documents(format, [document])
+        check_payload(header, buffers, table.limits)
+        with self._lock:
+            _, row, _ = self._registry.live(id)
+            raw = decode_payload(header, buffers, table.schema, table.limits)
+            if raw.refused:
+                raise raw.refused[0]
+            tree = explain(table.expressions([row])[0], event_values(raw, 0), table.schema)
+            return Explanation(id, table.is_in_window(row, self._clock.at(None) if at is None else at), tree)
+
+    @property
+    def generation(self) -> int:
+        """How many times the index has been built."""
+        return self._matcher.generation
+
+    def rebuild(self, partition_count: int = 1) -> int:
+        """Build the index now instead of during a later match; return its generation. Never required."""
+        with self._lock:
+            self._matcher.index().rebuild(partition_count)
+            return self._matcher.generation
+
+    # -- listing -----------------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        """Return the number of subscriptions."""
+        return self._registry.live_count
+
+    def __bool__(self) -> bool:
+        """Return True even when empty, so that ``engine or Engine()`` keeps the engine."""
+        return True
+
+    def __contains__(self, id: object) -> bool:
+        """Return whether a subscription has this id."""
+        with self._lock:
+            try:
+                self._registry.live(id)
+            except CallerError:
+                return False
+            return True
+
+    def __iter__(self) -> Iterator[str]:
+        """Iterate over the ids as of this call, oldest first."""
+        with self._lock:
+            return iter(self._table.ids[self._table.live_rows()].tolist())
+
+    def subscriptions(self) -> Iterator[Listed]:
+        """Iterate over (id, handle, expression) as of this call, oldest first."""
+        table = self._table
+        with self._lock:
+            rows = table.live_rows()
+            ids, handles = table.ids[rows].tolist(), table.reader.columns.handle[rows].tolist()
+            return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
+
+    def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
+        """Return ``id handle owner valid_from valid_until metadata``, and ``expr`` with `expression`.
+
+        Raises
+        ------
+        UnknownIdError
+        """
+        with self._lock:
+            name, row, live = self._registry.live(id)
+            written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
+        metadata = None if live.metadata is None else orjson.loads(live.metadata)
+        return {"id": name, **live._asdict(), "metadata": metadata, **written}
+
+    def describe_many(
+        self, ids: Iterable[str], *, expressions: bool = False
+    ) -> list[dict[str, Any] | PubSubError]:
+        """Return what `describe` returns or raises, for each id."""
+        results: list[dict[str, Any] | PubSubError] = []
+        for chunk in chunks_of(ids):
+            for id in chunk:
+                try:
+                    results.append(self.describe(id, expression=expressions))
+                except CallerError as error:
+                    results.append(error)
+        return results
+
+    # -- files -------------------------------------------------------------------------------------
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Write the schema, limits and subscriptions to one file, atomically.
+
+        Raises
+        ------
+        StoreError
+            The file cannot be written, or another kind of file has this name.
+        """
+        with self._save_lock:
+            with self._lock:
+                snapshot = saving.snapshot_of(self._table, time.time_ns() // 1_000)
+            saving.write(Path(path), snapshot)
+
+    @classmethod
+    def load(
+        cls,
+        path: str | os.PathLike[str],
+        *,
+        limits: Limits | None = None,
+        rows_max: int | None = None,
+        injected_clock: bool = False,
+        sampling: bool = True,
+    ) -> Self:
+        """Return a new engine from a file of `save`, or from a cluster's backup.
+
+        `limits` and `rows_max` default to the saved ones.
+
+        Raises
+        ------
+        StoreError, LimitError
+            The file is missing, damaged or of an unknown format, or its subscriptions do not fit.
+        """
+        saved = saving.SavedEngine(Path(path))
+        if rows_max is None:
+            rows_max = saved.rows_max or max(PRIVATE_ROWS_MAX, 2 * saved.count)
+        engine = cls(saved.schema, limits or saved.limits, rows_max, injected_clock, sampling)
+        saved.fill(engine._table)
+        return engine

@@ -1,0 +1,95 @@
+"""Matching with the compiled kernels, over a layout that is rebuilt when the policy says so."""
+
+from __future__ import annotations
+
+import logging
+import time
+
+from pubsub_cluster.embedded.interpreter import MatchedRows
+from pubsub_cluster.embedded.policy import RebuildPolicy
+from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.batch import Payload
+from pubsub_cluster.language.errors import LimitError, PubSubError
+from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.tuner.payload_sample import PayloadSample
+from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.visible import Visibility
+
+log = logging.getLogger("pubsub_cluster.engine")
+
+
+class Index:
+    """Does the work of a cluster's worker and tuner, in turn. Not thread-safe.
+
+    Attributes
+    ----------
+    generation : int
+        Layouts built so far.
+    """
+
+    def __init__(self, table: SubscriptionTable, sample: PayloadSample) -> None:
+        self.generation = 0
+        self._table = table
+        self._sample = sample
+        self._policy = RebuildPolicy()
+        self._open_catalogue()
+
+    def rebuild(self, partition_count: int = 1) -> None:
+        """Index all subscriptions."""
+        if self._reader is not self._table.reader:
+            self._open_catalogue()
+        started_s, registry = time.thread_time(), self._table.registry
+        counts, generation = registry.catalogue.counts(), self.generation + 1
+        try:
+            events = self._sample.decoded()
+            layout = build_layout(self._reader, counts, registry.version, events, generation, partition_count)
+            self._matcher.attach_layout(generation, layout, counts)
+        finally:  # a failed build is not repeated at once either
+            build_s = time.thread_time() - started_s
+            self._policy.built(registry.version, self._sample.taken_count, registry.live_count, build_s)
+            self._is_new = False
+        previous, self._attached, self.generation = self._attached, generation, generation
+        self._matcher.drop_layout(previous)
+        self._removed_count = registry.removed_count
+        log.debug("indexed %d subscriptions in %.3f s", registry.live_count, build_s)
+
+    def match(self, payload: Payload, now_us: int) -> MatchedRows:
+        """Match a checked payload; raises `LimitError` for too many matches."""
+        self._rebuild_if_due()
+        try:
+            return self._match(payload, now_us)
+        except LimitError:
+            if self._removed_count == self._table.registry.removed_count:
+                raise
+        self.rebuild()  # removed rows of the layout counted towards the limit
+        return self._match(payload, now_us)
+
+    def _match(self, payload: Payload, now_us: int) -> MatchedRows:
+        started_s, registry = time.thread_time(), self._table.registry
+        counts, version = registry.catalogue.counts(), registry.version
+        events = self._matcher.read(payload.header, payload.buffers)
+        found = self._matcher.match_batch(events, self._attached, counts, version=version)
+        offsets, rows, delta_us = self._visibility.keep(found, counts, version, now_us, events.refused)
+        total_s = time.thread_time() - started_s
+        self._policy.measured(events.event_count, total_s, min(delta_us / 1e6, total_s))
+        return MatchedRows(offsets, rows, events.refused)
+
+    def _rebuild_if_due(self) -> None:
+        table = self._table
+        if (
+            self._is_new
+            or self._reader is not table.reader
+            or self._policy.asks_for_build(table.registry.version, self._sample.taken_count)
+        ):
+            try:
+                self.rebuild()
+            except (PubSubError, MemoryError) as error:
+                log.warning("the index was not rebuilt, so matching may be slow: %r", error)
+
+    def _open_catalogue(self) -> None:
+        table = self._table
+        self._matcher = MatchEngine(table.reader, table.schema, table.limits)
+        self._visibility = Visibility(table.reader)
+        self._attached, self._is_new = EMPTY_GENERATION, True
+        self._removed_count = table.registry.removed_count
+        self._reader = table.reader

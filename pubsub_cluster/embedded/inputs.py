@@ -1,0 +1,80 @@
+"""Converts the arguments of `Engine` to what the registry and the matchers read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
+
+from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items
+from pubsub_cluster.language.change_items import ChangeItem
+from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.language.json_form import expression_to_json
+from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.language.payload import document_from_dict
+from pubsub_cluster.language.protocol import Fields
+from pubsub_cluster.language.python_form import to_expression
+
+Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str
+T = TypeVar("T")
+
+_BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+_decode_item = msgspec.json.Decoder(ChangeItem).decode
+_decode_items = msgspec.json.Decoder(list[ChangeItem]).decode
+
+
+def document_of(event: Event) -> tuple[str, bytes]:
+    """Return the format and the bytes of one event; raises `EventError`."""
+    if type(event) is bytes:
+        return "json", event.removeprefix(_BYTE_ORDER_MARK)
+    if type(event) is dict:
+        return "msgpack", document_from_dict(event)
+    if isinstance(event, str):
+        return document_of(event.encode(errors="backslashreplace"))  # a lone surrogate becomes a JSON escape
+    if isinstance(event, bytes | bytearray | memoryview):
+        return document_of(bytes(event))
+    if isinstance(event, Mapping):
+        return document_of(dict(event))
+    raise EventError(
+        "this is not one event",
+        seen=type(event).__name__,
+        limit="a dict, or one JSON object as bytes or text",
+        remedy="Use publish for a batch.",
+    )
+
+
+def written_form(expression: Any) -> Any:
+    """Return an expression in its text or JSON form."""
+    if isinstance(expression, (str, Mapping)):
+        return expression
+    return expression_to_json(to_expression(expression))
+
+
+def chunks_of(items: Iterable[T]) -> Iterator[list[T]]:
+    """Split the items of a bulk call into the parts that are applied at once."""
+    if isinstance(items, str | bytes | Mapping):
+        raise CallerError("expected many items, not one", seen=items, remedy="Put it in a list.")
+    rest = iter(items)
+    while chunk := list(islice(rest, ITEMS_PER_REQUEST)):
+        yield chunk
+
+
+def change_items(items: list[Mapping[str, Any]], fields: Fields) -> list[ChangeItem | PubSubError]:
+    """Return items as a coordinator would receive them from a client, so both accept the same ones."""
+    if (encoded := encode_items(items, fields, INT64_MAX)) is not None:
+        try:
+            return list(_decode_items(encoded))
+        except msgspec.DecodeError:
+            pass  # a malformed `orjson.Fragment`: find out which
+    return [_change_item(item, fields) for item in items]
+
+
+def _change_item(item: Mapping[str, Any], fields: Fields) -> ChangeItem | PubSubError:
+    try:
+        return _decode_item(encode_item(item, fields, INT64_MAX))
+    except PubSubError as error:
+        return error
+    except msgspec.DecodeError as error:
+        return CallerError("the item is not valid JSON", seen=str(error))

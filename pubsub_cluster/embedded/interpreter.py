@@ -1,0 +1,82 @@
+"""Matching in plain Python, so that a small engine answers without loading or compiling kernels."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.batch import Payload, decode_payload, event_values
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.naive import Test, compile_expression
+from pubsub_cluster.shm.catalogue_store import I4, I8
+
+SUBSCRIPTIONS_MAX = 1_000
+BATCH_SIZE_BYTES_MAX = 1 << 20
+CALL_S_MAX = 0.5
+"""CPU time after which a batch is left to the kernels."""
+
+
+class MatchedRows(NamedTuple):
+    """The rows of event i are ``rows[offsets[i]:offsets[i + 1]]``, in handle order."""
+
+    offsets: I8
+    rows: I4
+    refused: Mapping[int, EventError]
+
+
+class Interpreter:
+    """Tests every subscription on every event, with the plain decoder and the naive matcher.
+
+    Attributes
+    ----------
+    spent_s : float
+        CPU time of all calls.
+    """
+
+    def __init__(self, table: SubscriptionTable) -> None:
+        self.spent_s = 0.0
+        self._table = table
+        self._reader = table.reader
+        self._version = -1
+        self._tests: dict[int, Test] = {}  # by row, in handle order
+
+    def match(self, payload: Payload, now_us: int) -> MatchedRows | None:
+        """Match a checked payload; None if it is too much work for Python."""
+        table = self._table
+        if table.registry.live_count > SUBSCRIPTIONS_MAX or payload.size_bytes > BATCH_SIZE_BYTES_MAX:
+            return None
+        started_s = time.thread_time()
+        self._follow_changes()
+        raw = decode_payload(payload.header, payload.buffers, table.schema, table.limits)
+        offsets = [0]
+        rows: list[int] = []
+        for event_idx in range(raw.event_count):
+            if time.thread_time() - started_s > CALL_S_MAX:
+                return None
+            if event_idx not in raw.refused:
+                values = event_values(raw, event_idx)
+                holding = [row for row, test in self._tests.items() if test(values)]
+                rows += [row for row in holding if table.is_in_window(row, now_us)]
+            offsets.append(len(rows))
+        self.spent_s += time.thread_time() - started_s
+        if len(rows) > table.limits.matches_per_batch_max:
+            from pubsub_cluster.workers.pairs import too_many_matches  # imports Numba
+
+            raise too_many_matches(len(rows), table.limits.matches_per_batch_max)
+        return MatchedRows(np.array(offsets, np.int64), np.array(rows, np.int32), raw.refused)
+
+    def _follow_changes(self) -> None:
+        table = self._table
+        if self._reader is table.reader and self._version == table.registry.version:
+            return
+        known = self._tests if self._reader is table.reader else {}
+        rows: list[int] = table.live_rows().tolist()
+        new = [row for row in rows if row not in known]
+        for row, expression in zip(new, table.expressions(new), strict=True):
+            known[row] = compile_expression(expression, table.schema)
+        self._tests = {row: known[row] for row in rows}
+        self._reader, self._version = table.reader, table.registry.version

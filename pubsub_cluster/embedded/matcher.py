@@ -1,0 +1,74 @@
+"""Samples events and routes them: to the interpreter while an engine is small and new, then to the index."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from pubsub_cluster.embedded.interpreter import Interpreter, MatchedRows
+from pubsub_cluster.embedded.policy import INFORMED_EVENTS
+from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.batch import Payload, check_payload
+from pubsub_cluster.language.payload import payload_from_documents
+from pubsub_cluster.shm.catalogue_store import I4
+from pubsub_cluster.tuner.payload_sample import PayloadSample
+
+if TYPE_CHECKING:
+    from pubsub_cluster.embedded.index import Index
+
+INTERPRETED_S_MAX = 0.25
+"""CPU time in the interpreter after which the kernels are worth loading."""
+SAMPLE_INTERVAL = 31
+"""Calls per sampled call, once there are enough events; a prime, to stay out of step with the caller."""
+
+
+class Matcher:
+    """Finds the catalogue rows that match events. Not thread-safe."""
+
+    def __init__(self, table: SubscriptionTable, sampling: bool) -> None:
+        self._table = table
+        self._sampling = sampling
+        self._sample = PayloadSample(table.schema, table.limits)
+        self._calls_to_skip = 0
+        self._interpreter = Interpreter(table)
+        self._index: Index | None = None
+
+    @property
+    def generation(self) -> int:
+        """Layouts built so far."""
+        return 0 if self._index is None else self._index.generation
+
+    def index(self) -> Index:
+        """Return the index; the interpreter is not used again."""
+        if self._index is None:
+            from pubsub_cluster.embedded.index import Index  # imports Numba
+
+            self._index = Index(self._table, self._sample)
+            del self._interpreter
+        return self._index
+
+    def match_batch(self, payload: Payload, now_us: int) -> MatchedRows:
+        """Match a checked payload."""
+        if self._is_sample_due():
+            self._sample.add(payload.header, payload.buffers)
+        if self._index is None and self._interpreter.spent_s < INTERPRETED_S_MAX:
+            found = self._interpreter.match(payload, now_us)
+            if found is not None:
+                return found
+        return self.index().match(payload, now_us)
+
+    def match_document(self, format: str, document: bytes, now_us: int) -> I4:
+        """Match one event; raises `EventError` if it is refused."""
+        payload = payload_from_documents(format, [document])
+        check_payload(payload.header, payload.buffers, self._table.limits)
+        _, rows, refused = self.match_batch(payload, now_us)
+        if refused:
+            raise refused[0]
+        return rows
+
+    def _is_sample_due(self) -> bool:
+        if self._calls_to_skip:
+            self._calls_to_skip -= 1
+            return False
+        if not self._sampling or self._sample.taken_count >= INFORMED_EVENTS:
+            self._calls_to_skip = SAMPLE_INTERVAL - 1
+        return self._sampling

@@ -1,0 +1,101 @@
+"""Saved engines: the format of cluster backups, with the settings of the engine added."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import orjson
+
+from pubsub_cluster.coordinator.backup import BACKUP_KIND, check_backup_path
+from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.errors import StartError, StoreError
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.shm.change_groups import GROUP_CHANGES, Change, read_groups, write_groups
+from pubsub_cluster.shm.packed_file import PackedFile, PackedWriter, opened
+
+
+class Snapshot(NamedTuple):
+    """What `write` stores; it shares nothing mutable with the engine."""
+
+    facts: dict[str, Any]
+    changes: list[Change]
+
+
+def snapshot_of(table: SubscriptionTable, clock_us: int) -> Snapshot:
+    """Return the present state of a table."""
+    defaults = dataclasses.asdict(DEFAULT_LIMITS)
+    limits = dict(dataclasses.asdict(table.limits).items() - defaults.items())
+    facts = {
+        "version": table.registry.version,
+        "next_handle": table.registry.next_handle,
+        "schema": orjson.dumps(table.schema.to_json()).decode(),
+        "subscriptions": table.registry.live_count,
+        "clock_us": clock_us,
+        "engine": {"limits": limits, "rows_max": table.live_max},
+    }
+    return Snapshot(facts, table.live_changes())
+
+
+def write(path: Path, snapshot: Snapshot) -> None:
+    """Replace a file atomically and durably; raises `StoreError`."""
+    facts, changes = snapshot
+    groups = (changes[start : start + GROUP_CHANGES] for start in range(0, len(changes), GROUP_CHANGES))
+    try:
+        path = Path(os.path.realpath(path))  # replace the target of a link, not the link
+        check_backup_path(path)
+        with PackedWriter(path, BACKUP_KIND, concurrent=True) as file:
+            write_groups(file, groups)
+            file.finish(facts)
+    except OSError as error:
+        raise StoreError(
+            f"the engine could not be saved: {error.strerror}",
+            seen=str(path),
+            remedy="Check that the folder exists, is writable and has free space.",
+        ) from error
+
+
+class SavedEngine:
+    """A saved engine or a cluster's backup, checked for damage; raises `StoreError`.
+
+    Attributes
+    ----------
+    schema : Schema
+    limits : Limits
+    rows_max : int or None
+        None in a cluster's backup.
+    count : int
+        Subscriptions.
+    """
+
+    def __init__(self, path: Path) -> None:
+        with opened(path, BACKUP_KIND) as file:
+            file.check()
+        self._file: PackedFile = file  # stays mapped while it is referenced
+        settings = file.facts.get("engine", {})
+        known = dataclasses.asdict(DEFAULT_LIMITS)
+        self.schema = Schema.from_json(orjson.loads(file.facts["schema"]))
+        self.limits = Limits(**{k: v for k, v in settings.get("limits", {}).items() if k in known})
+        self.rows_max: int | None = settings.get("rows_max")
+        self.count: int = file.facts["subscriptions"]
+
+    def fill(self, table: SubscriptionTable) -> None:
+        """Put the subscriptions in an empty table; raises `LimitError` or `StoreError`."""
+        remedy = "Load the file with a larger rows_max, or larger limits."
+        check_limit("subscriptions_max", self.count, table.live_max, "saved subscriptions", remedy)
+        try:
+            for _, changes in read_groups(self._file):
+                table.restore(changes)
+        except StartError as error:
+            raise StoreError(error.condition, seen=error.seen, limit=error.limit, remedy=remedy) from error
+        if table.registry.live_count != self.count:
+            raise StoreError(
+                "the file has another number of subscriptions than it declares",
+                seen=table.registry.live_count,
+                limit=self.count,
+                remedy="It is damaged. Use another one.",
+            )
+        table.registry.start_at(self._file.facts["version"], self._file.facts["next_handle"])

@@ -1,0 +1,183 @@
+"""The subscriptions of an engine: a private catalogue that compacts itself, with ids and sources by row."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Sequence
+from typing import Any, TypeGuard
+
+import numpy as np
+import numpy.typing as npt
+
+from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.staging import Answer
+from pubsub_cluster.embedded.sources import Sources
+from pubsub_cluster.language.errors import LimitError, PubSubError
+from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.json_form import expression_from_json
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.protocol import Op
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.subscription import decoded
+from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
+from pubsub_cluster.shm.catalogue_copy import copy_live_rows
+from pubsub_cluster.shm.catalogue_move import Copy
+from pubsub_cluster.shm.catalogue_rows import live_rows, window_of
+from pubsub_cluster.shm.catalogue_store import I4, CatalogueStore, rows_for
+from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+
+DEAD_ROWS_MIN = 2_048
+DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
+SETTLED_BUCKETS = 1 << 14
+
+
+class SubscriptionTable:
+    """Applies changes at once. Not thread-safe.
+
+    Attributes
+    ----------
+    registry : Registry
+    reader : CatalogueReader
+        Replaced by compaction, which renumbers the rows.
+    ids : object[at least rows]
+        The id of each row, so that a match decodes nothing.
+    sources : Sources
+    """
+
+    def __init__(self, schema: Schema, limits: Limits, rows_max: int) -> None:
+        self.schema, self.limits = schema, limits
+        self.live_max = min(rows_max, limits.subscriptions_max)
+        catalogue = CatalogueWriter.in_memory(rows_for(self.live_max))
+        bounded = dataclasses.replace(limits, subscriptions_max=self.live_max)
+        self.registry = Registry(catalogue, schema, bounded)
+        self.reader = CatalogueReader.of(catalogue)
+        self.ids: npt.NDArray[np.object_] = np.empty(0, object)
+        self.sources = Sources()
+        self._row_count = 0
+
+    def change(self, stage: Callable[[Any], tuple[Change, Answer]], item: Any) -> Answer:
+        """Apply one change, given the registry's method that stages it; raises `CallerError`."""
+        self._compact_if_due()
+        try:
+            change, answer = stage(item)
+        except BaseException as error:
+            self.registry.rollback()
+            self._set_remedy(error)
+            if not (self._is_pool_full(error) and self.registry.dead_count):
+                raise
+            self.compact()
+            return self.change(stage, item)
+        self._apply([change])
+        return answer
+
+    def change_many(self, op: Op, items: Sequence[Any]) -> list[Answer | PubSubError]:
+        """Apply changes of one kind in order; a refused one has its error in its place."""
+        self._compact_if_due()
+        changes: list[Change] = []
+        results: list[Answer | PubSubError] = []
+        try:
+            for staged in self.registry.stage_many(op, items):
+                if isinstance(staged, tuple):
+                    changes.append(staged[0])
+                    results.append(staged[1])
+                elif not isinstance(staged, PubSubError):
+                    raise staged
+                elif self._is_pool_full(staged):
+                    break
+                else:
+                    self._set_remedy(staged)
+                    results.append(staged)
+        except BaseException:
+            self.registry.rollback()
+            raise
+        self._apply(changes)
+        if len(results) < len(items):  # the rest goes one by one, with compaction where it helps
+            self.registry.rollback()
+            stage = self.registry.stage_subscribe if op is Op.SUBSCRIBE else self.registry.stage_update
+            for item in items[len(results) :]:
+                try:
+                    results.append(self.change(stage, item))
+                except PubSubError as error:
+                    results.append(error)
+        return results
+
+    def restore(self, changes: list[Change]) -> None:
+        """Add saved subscriptions with their handles; raises `StartError`."""
+        self.registry.replay(lambda: changes)
+        self._record(changes)
+
+    def live_rows(self) -> I4:
+        """Return the rows of all subscriptions, oldest first."""
+        return live_rows(self.reader.columns, self._row_count, self.registry.version)
+
+    def live_changes(self) -> list[Change]:
+        """Return changes that would recreate all subscriptions, in version order."""
+        rows: list[int] = np.sort(self.live_rows()).tolist()
+        changes = []
+        for row, source in zip(rows, self.sources.take(rows), strict=True):
+            name, _, live = self.registry.live(self.ids[row])
+            version = self.registry.row_versions.version_of(row)
+            rest = live.valid_from, live.valid_until, live.metadata
+            changes.append(Change(version, SUBSCRIBE, live.handle, name, live.owner, source, *rest))
+        return sorted(changes)
+
+    def expressions(self, rows: Sequence[int]) -> list[Expression]:
+        """Return the expression trees of some rows."""
+        return [
+            parse_text(written, self.schema, self.limits)
+            if isinstance(written, str)
+            else expression_from_json(written, self.limits)
+            for written in map(decoded, self.sources.take(rows))
+        ]
+
+    def is_in_window(self, row: int, now_us: int) -> bool:
+        """Return whether a row is within its validity window."""
+        window = window_of(self.reader.columns, self.registry.catalogue.counts().windows, row)
+        return window is None or window[0] <= now_us < window[1]
+
+    def compact(self) -> None:
+        """Move the live rows to a new catalogue; ids and handles stay the same."""
+        registry, rows = self.registry, self.live_rows()
+        ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
+        store = CatalogueStore.private(rows_for(self.live_max))
+        copied = copy_live_rows(self.reader.columns, registry.catalogue.counts(), registry.version, store)
+        registry.finish_move(registry.begin_move(Copy(store, *copied, registry.version)))
+        self.ids, self.sources, self._row_count = ids, sources, len(rows)
+        self.reader = CatalogueReader.of(registry.catalogue)
+        while registry.settle(SETTLED_BUCKETS):
+            pass
+
+    def _compact_if_due(self) -> None:
+        live = self.registry.live_count
+        dead = self._row_count - live
+        if dead >= DEAD_ROWS_MIN and dead >= DEAD_SHARE_MAX * live:
+            self.compact()
+
+    def _is_pool_full(self, error: BaseException) -> bool:
+        """Tell a full pool (of text, say), which a few large dead rows can cause, from too many live rows."""
+        return _is_capacity(error) and error.limit != self.live_max
+
+    def _set_remedy(self, error: BaseException) -> None:
+        if _is_capacity(error):
+            setting = "rows_max" if self.live_max < self.limits.subscriptions_max else "subscriptions_max"
+            error.remedy = f"Unsubscribe some, or create the Engine with a larger {setting}."
+
+    def _apply(self, changes: list[Change]) -> None:
+        self.registry.apply(len(changes))
+        self._record(changes)
+
+    def _record(self, changes: list[Change]) -> None:
+        row = self._row_count
+        if row + len(changes) > len(self.ids):
+            self.ids = np.concatenate((self.ids, np.empty(row // 4 + len(changes), object)))
+        for change in changes:
+            if change.expression is not None:
+                self.ids[row] = change.subscription_id
+                self.sources.append(change.expression)
+                row += 1
+        self._row_count = row
+
+
+def _is_capacity(error: BaseException) -> TypeGuard[LimitError]:
+    return isinstance(error, LimitError) and error.fields.get("limit_name") == "subscriptions_max"
