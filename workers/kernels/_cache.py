@@ -1,0 +1,72 @@
+"""The disk cache of kernels: one file per kernel and signature, named by all that its code depends on.
+
+Numba's own cache ignores changes in imported files, is tied to the installation's path, and refuses a
+read-only folder.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import pickle
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import llvmlite
+import numba
+import numpy as np
+from numba.core import caching, compiler, config, serialize, sigutils, types
+
+from pubsub_cluster.workers.kernel_store import KernelStore, cache_roots
+from pubsub_cluster.workers.kernels._sources import source_digest
+
+STORE = KernelStore(cache_roots())
+
+_VERSIONS = (numba.__version__, llvmlite.__version__, np.__version__, sys.implementation.cache_tag)
+_SETTINGS = ("BOUNDSCHECK", "OPT", "LOOP_VECTORIZE", "SLP_VECTORIZE", "DEBUGINFO_DEFAULT")
+
+
+class KernelCache(caching.NullCache):
+    """Numba's cache interface for one kernel, over `STORE`."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+        # Read at import: by the first call, an upgrade may have replaced the files.
+        self._sources = source_digest(Path(function.__code__.co_filename))
+
+    def file_name(self, signature: Any, context: Any) -> str:
+        """Return the name of the file for some argument types and the processor of a target context."""
+        function = self._function
+        key = (
+            (function.__module__, function.__qualname__, function.__code__.co_firstlineno, self._sources),
+            [serialize.dumps(cell.cell_contents) for cell in function.__closure__ or ()],
+            [_describe(argument) for argument in sigutils.normalize_signature(signature)[0]],
+            context.codegen().magic_tuple(),
+            [getattr(config, name) for name in _SETTINGS],
+            _VERSIONS,
+        )
+        return f"{function.__name__}-{hashlib.sha256(repr(key).encode()).hexdigest()[:24]}.nbc"
+
+    def load_overload(self, sig: Any, target_context: Any) -> Any:
+        """Return the stored compile result, or None."""
+        content = STORE.read(self.file_name(sig, target_context))
+        if content is None:
+            return None
+        target_context.refresh()
+        return compiler.CompileResult._rebuild(target_context, *pickle.loads(content))
+
+    def save_overload(self, sig: Any, cres: Any) -> None:
+        """Store a compile result, unless it contains addresses of this process."""
+        if not cres.library.has_dynamic_globals:
+            STORE.write(self.file_name(sig, cres.target_context), serialize.dumps(cres._reduce()))
+
+
+def _describe(argument: Any) -> object:
+    """Describe a type with the field names of its tuples, which may be defined outside the hashed sources."""
+    if not isinstance(argument, types.BaseTuple):
+        return str(argument)
+    members = [_describe(member) for member in argument]
+    if isinstance(argument, types.BaseNamedTuple):
+        return argument.instance_class, argument.fields, members
+    return members

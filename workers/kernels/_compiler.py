@@ -1,0 +1,79 @@
+"""Numba dispatchers that avoid repeated compiler work.
+
+By default Numba optimises every helper and emits machine code for it, then does both again in each caller,
+and it compiles a helper once more for every constant argument. Here a helper is compiled once per argument
+types and only as far as LLVM IR; the kernel that links it is optimised as a whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from numba.core import codegen, compiler, registry, types
+from numba.core.compiler_lock import global_compiler_lock
+
+from pubsub_cluster.workers.kernels import _cache
+
+
+class _HelperLibrary(codegen.JITCodeLibrary):
+    """LLVM IR that is linked into kernels and never run by itself."""
+
+    def _optimize_final_module(self) -> None:
+        pass
+
+    def _finalize_final_module(self) -> None:
+        self._finalized = True
+
+
+class _HelperCompiler(compiler.Compiler):
+    def compile_extra(self, func: Any) -> Any:
+        context = self.state.targetctx
+        self.state.library = _HelperLibrary(context.codegen(), func.__qualname__)
+        self.state.flags.no_compile = True
+        result = super().compile_extra(func)
+        key = object()  # callers find a function by its entry point, and a helper has none
+        context.insert_user_function(key, result.fndesc, [result.library])
+        return result._replace(entry_point=key)
+
+
+class _Dispatcher(registry.CPUDispatcher):
+    def get_call_template(self, args: Any, kws: Any) -> Any:
+        """Type a call without specialising on constants; LLVM propagates them when it inlines."""
+        plain = {name: types.unliteral(argument) for name, argument in dict(kws).items()}
+        return super().get_call_template(tuple(map(types.unliteral, args)), plain)
+
+
+class Helper(_Dispatcher):
+    """A function that only kernels call."""
+
+    def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
+        options = {**options, "no_cpython_wrapper": True}
+        super().__init__(function, targetoptions=options, pipeline_class=_HelperCompiler)
+
+    def add_overload(self, cres: Any) -> None:
+        """Register a compile result for kernels, but not for calls from Python."""
+        self.overloads[tuple(cres.signature.args)] = cres
+
+    def __call__(self, *arguments: Any, **keywords: Any) -> None:
+        """Refuse a call from Python, for which there is no machine code."""
+        raise TypeError(f"only kernels can call {self.py_func.__qualname__}")
+
+
+class Kernel(_Dispatcher):
+    """A function that Python calls. One process compiles it while the others wait and load the result."""
+
+    def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
+        super().__init__(function, targetoptions=dict(options))
+        self._cache: _cache.KernelCache = _cache.KernelCache(function)
+
+    def compile(self, sig: Any) -> Any:
+        """Load or compile the code for some argument types and return its entry point."""
+        if sig in self.overloads:
+            return self.overloads[sig].entry_point
+        with global_compiler_lock:
+            name = self._cache.file_name(sig, self.targetctx)
+            if self.is_compiling or _cache.STORE.read(name) is not None:
+                return super().compile(sig)
+            with _cache.STORE.lock(name):
+                return super().compile(sig)
