@@ -16,6 +16,7 @@ from sigma.conditions import (
     ConditionNOT,
     ConditionOR,
     ConditionValueExpression,
+    SigmaCondition,
 )
 from sigma.modifiers import SigmaEndswithModifier, SigmaStartswithModifier
 from sigma.policy import SigmaPolicy
@@ -40,7 +41,8 @@ from sigma.types import (
 )
 
 from pubsub_cluster.language.errors import ExpressionError
-from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
+from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
+from pubsub_cluster.sigma_rules.conditions import negated, parse_condition
 from pubsub_cluster.sigma_rules.decimals import decimal_pattern
 from pubsub_cluster.sigma_rules.logsources import number_atom, text_atom
 from pubsub_cluster.sigma_rules.regexes import to_re2
@@ -80,11 +82,15 @@ def detection_expression(rule: SigmaRule) -> Expression:
     ExpressionError
         Something that cannot be expressed; the rest of the rule is then worth nothing.
     sigma.exceptions.SigmaError
-        The parser refuses a condition.
+        pySigma refuses an operand of a condition.
     """
     for detection in rule.detection.detections.values():
         _check_keywords(detection)
-    return _joined(Or, [_node(condition.parse()) for condition in rule.detection.parsed_condition])
+
+    def resolve(operand: str) -> Expression:
+        return _node(SigmaCondition(operand, rule.detection).parse())
+
+    return _joined(Or, [parse_condition(text, resolve, _joined) for text in rule.detection.condition])
 
 
 def _check_keywords(detection: SigmaDetection) -> None:
@@ -106,8 +112,7 @@ def _node(item: Any) -> Expression:
     if isinstance(item, ConditionOR):
         return _joined(Or, [_node(child) for child in item.args])
     if isinstance(item, ConditionNOT):
-        child = _node(item.args[0])
-        return child.child if isinstance(child, Not) else Not(child)
+        return negated(_node(item.args[0]))
     if isinstance(item, ConditionFieldEqualsValueExpression):
         return _value_test(item.field, item.value)
     if isinstance(item, ConditionValueExpression):

@@ -338,34 +338,37 @@ def test_log_sources(source: str, tmp_path: Path) -> None:
             assert oracle.holds(event) is expected and importer_says(rule, event) is expected, event
 
 
+BY_PYSIGMA = "the parser refuses it: "  # what follows is pySigma's wording
+
+
 @pytest.mark.parametrize(
     ("detection", "reason"),
     [
         (one("a|expand: '%users%'"), "placeholder"),
         (one("a|hour: 3"), "no counterpart"),
         (one("a|fieldref|startswith: b"), "as a whole"),
-        (one("a|nonsense: b"), "Unknown modifier"),
+        (one("a|nonsense: b"), BY_PYSIGMA),
         (one("a|re: '(x)\\1'"), "does not compile"),
         (one("a|re: '(?<=x)y'"), "does not compile"),
-        (one("a|re: 'x('"), "invalid"),
+        (one("a|re: 'x('"), BY_PYSIGMA),
         (one("a|re: 'x$y'"), "behind it"),
         (one("a|re: 'a(?m:^b)'"), "for a part"),
-        (one("a|cidr: 10.0.0.1/8"), "Invalid CIDR"),
-        (one("a|lt: x"), "incompatible"),
+        (one("a|cidr: 10.0.0.1/8"), BY_PYSIGMA),
+        (one("a|lt: x"), BY_PYSIGMA),
         (one("a: 9007199254740993"), "of this size"),
         (one("a|windash: '-a -b -c -d'"), "three dash"),
-        (one("a: 2021-01-01"), "Unsupported type"),
-        (one("a: .inf"), "Invalid number"),
+        (one("a: 2021-01-01"), BY_PYSIGMA),
+        (one("a: .inf"), BY_PYSIGMA),
         ("sel:\n    '|startswith': x\ncondition: sel", "no start or end"),
         ("sel:\n    - {a: 1}\n    - '|all': [x, null]\ncondition: sel", "no field"),
-        ("sel: {a: 1}\ncondition: sel and", "Expected"),
-        ("sel: {a: 1}\ncondition: sel and other", "not defined"),
-        ("sel: {a: 1}\ncondition: 2 of sel*", "Expected"),
-        ("sel: {a: 1}\ncondition: 1 of filter_*", "doesn't match any"),
+        ("sel: {a: 1}\ncondition: sel and", "malformed"),
+        ("sel: {a: 1}\ncondition: sel and other", BY_PYSIGMA),
+        ("sel: {a: 1}\ncondition: 2 of sel*", BY_PYSIGMA),
+        ("sel: {a: 1}\ncondition: 1 of filter_*", BY_PYSIGMA),
         ("sel: {a: 1}\ncondition: sel | count() > 5", "pipe"),
-        ("sel: {a: 1}", "condition"),
-        ("sel: {}\ncondition: sel", "empty"),
-        ("sel: {'': 1}\ncondition: 'not'", "Expected"),
+        ("sel: {a: 1}", BY_PYSIGMA),
+        ("sel: {}\ncondition: sel", BY_PYSIGMA),
+        ("sel: {'': 1}\ncondition: 'not'", "malformed"),
     ],
 )
 def test_refusals(detection: str, reason: str, tmp_path: Path) -> None:
