@@ -3,6 +3,8 @@
 #   make demo    install and run the flights demonstration       make test     the tests
 #   make matchers lint types docs-check kernels wheel-check      what .ci/run adds to them
 #   make faults MINUTES=2     kill processes of a cluster under load, check every answer
+#   make test-latest          the tests with the newest dependencies that pyproject.toml allows
+#   make constraints          update constraints.txt, the versions that all other targets install
 #   make slow                 the tests that take long or much memory
 #   make matchers             the tests of the papers' matchers and experiments, which make test leaves out
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
@@ -13,11 +15,14 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
-.PHONY: demo test matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
+.PHONY: demo test test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+CONSTRAINTS := constraints.txt
+LATEST_VENV := .venv-latest
+UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
 KERNEL_TESTS = $(wildcard tests/test_kernels_*.py) tests/test_engine_tables.py tests/test_engine_trees.py tests/test_builder_layout.py tests/test_delta_keyed.py tests/test_algorithms_trees.py
@@ -41,6 +46,17 @@ demo: $(VENV)/.installed-demo
 # Three on two processors: many tests wait for processes.
 test: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 3 -m "not slow" $(addprefix --ignore=,$(MATCHER_TESTS) $(EXPERIMENT_TESTS)) $(PYTEST_FLAGS)
+
+# A new environment each time: pip would keep any installed version that is still in range.
+test-latest:
+	rm -rf $(LATEST_VENV)
+	$(MAKE) test VENV=$(LATEST_VENV) CONSTRAINTS=
+
+# One file for all supported Pythons. With UPGRADE= the pins that still fit are kept.
+constraints: | $(BIN)/python
+	$(PIP) uv
+	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python-version 3.11 $(UPGRADE) \
+		--no-annotate --custom-compile-command 'make constraints' --output-file constraints.txt
 
 matchers: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 2 -m "not slow" $(MATCHER_TESTS) $(EXPERIMENT_TESTS) $(PYTEST_FLAGS)
@@ -101,17 +117,17 @@ wheel-check: $(VENV)/.installed-dev
 	.ci/wheel-check $(BIN)/python
 
 clean:
-	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage demo-output
+	rm -rf $(VENV) $(LATEST_VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage demo-output
 
-# -- set-up: a virtual environment, and an editable install that is repeated when pyproject.toml changes --
+# -- set-up: a virtual environment, and an editable install that is repeated when the dependencies change --
 
 $(BIN)/python:
 	@.ci/make-venv $(VENV) $(PYTHON)
 
-$(VENV)/.installed-demo: pyproject.toml | $(BIN)/python
-	$(PIP) --editable '.[demo]'
+$(VENV)/.installed-demo: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[demo]'
 	@touch $@
 
-$(VENV)/.installed-dev: pyproject.toml | $(BIN)/python
-	$(PIP) --editable '.[dev,demo,connect,reproduce]'
+$(VENV)/.installed-dev: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[dev,demo,connect,reproduce]'
 	@touch $(VENV)/.installed-demo $@
