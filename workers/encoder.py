@@ -29,7 +29,7 @@ from pubsub_cluster.workers.names import NameTable
 from pubsub_cluster.workers.text_bits import TextBits
 
 _NONE = frozen(np.zeros(0, np.int32))
-_ROOM_KEPT_MAX = 256
+_ROOM_MIN = 256
 TILE_LABELS = second_level_bytes() // 16
 """A quarter of the second-level cache: they stay in it from being made until they are matched."""
 _DENSE_ROOM_KEPT_MAX = 1 << 22
@@ -97,7 +97,7 @@ class Encoder:
         self._numbers = _NameNumbers(self._names)
         self._no_bits: I8 = frozen(np.zeros(1, np.int64))
         self._dense_rows = _DenseRows(ColumnPlan([]), self._attribute_of)
-        self._row_room = _RowRoom(1, _ROOM_KEPT_MAX)
+        self._row_room = _RowRoom(1, _ROOM_MIN)
 
     def lookups(self) -> list[tuple[str, str, int, str, int]]:
         """Return how the values of each attribute are looked up, with its name."""
@@ -138,11 +138,17 @@ class Encoder:
 
     def _encode_flat(self, batch: EventBatch, flat: FlatBatch) -> EncodedBatch:
         attribute_of = self._numbers.attributes_by_number(batch.names)
-        out = self._room_for(flat.event_count, len(flat.name))
+        out = self._row_room
+        if flat.event_count != out.event_count or len(flat.name) > out.entry_count:
+            out = _RowRoom(flat.event_count, max(len(flat.name), _ROOM_MIN))
+            if out.event_count == 1 or out.entry_count == _ROOM_MIN:
+                self._row_room = out
         values = (flat.name, flat.kind, flat.whole, flat.part, flat.stop, flat.data)
         events = (flat.event_first, flat.event_stop)
         _encode_entries(events, values, attribute_of, self.lookup, out.entry_start, out.entries)
-        return EncodedBatch(flat.event_count, *out.frozen, *self._bits_of(batch))
+        if not self._text_bits.bit_count:
+            return out.encoded
+        return EncodedBatch(*out.encoded[:4], *self._bits_of(batch))
 
     def _given(self, dense: DenseColumns) -> tuple[U1, I8]:
         """Return the bytes and the columns that `encode_columns` takes; `_dense_rows` are theirs then."""
@@ -164,14 +170,6 @@ class Encoder:
             return EncodedBatch(event_count, *entries, *bits)
         entries = *self._dense_rows.full_entries(event_count), frozen(out[1])
         return EncodedBatch(event_count, *entries, *bits, self._dense_rows.attributes)
-
-    def _room_for(self, event_count: int, entry_count: int) -> _RowRoom:
-        if self._row_room.fits(event_count, entry_count):
-            return self._row_room
-        room = _RowRoom(event_count, max(entry_count, _ROOM_KEPT_MAX))
-        if entry_count <= _ROOM_KEPT_MAX:
-            self._row_room = room
-        return room
 
     def _bits_of(self, batch: EventBatch) -> tuple[I8, I4]:
         if self._text_bits.bit_count:
@@ -283,11 +281,9 @@ class _RowRoom:
     def __init__(self, event_count: int, entry_count: int) -> None:
         self.entry_start = np.empty(event_count + 1, np.int64)
         self.entries = (np.empty(entry_count, np.int32), np.empty(entry_count, np.int32))
-        self.frozen = (frozen(self.entry_start), frozen(self.entries[0]), frozen(self.entries[1]))
-
-    def fits(self, event_count: int, entry_count: int) -> bool:
-        """Tell whether it is for exactly so many events and so many entries at least."""
-        return entry_count <= len(self.entries[0]) and event_count + 1 == len(self.entry_start)
+        self.event_count, self.entry_count = event_count, entry_count
+        labels = frozen(self.entry_start), frozen(self.entries[0]), frozen(self.entries[1])
+        self.encoded = EncodedBatch(event_count, *labels, frozen(np.zeros(event_count + 1, np.int64)), _NONE)
 
 
 class _NameNumbers:

@@ -165,11 +165,13 @@ class LayoutIndex:
     def match(self, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> tuple[I8, I4]:
         """Return (start int64[n+1], layout row int32[]); the rows are valid until the next call."""
         start = np.zeros(encoded.event_count + 1, np.int64)
-        self._match_into(start, encoded, rows_max, prefetch)
-        return start, self._out[: start[-1]]
+        count = self._match_into(start, encoded, rows_max, prefetch)
+        return start, self._out[:count]
 
     def match_batch(self, batch: EventBatch, rows_max: int) -> tuple[I8, I4]:
         """Encode and match a batch; as `match`."""
+        if batch.dense is None:
+            return self.match(self._encoder.encode_batch(batch), rows_max)
         start = np.zeros(batch.event_count + 1, np.int64)
         first = 0
         for encoded in self._encoder.encode_in_tiles(batch):
@@ -178,25 +180,26 @@ class LayoutIndex:
             first = stop
         return start, self._out[: start[-1]]
 
-    def _match_into(self, start: I8, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> None:
-        """Write where the rows of each event end, and the rows behind those of ``start[0]``."""
+    def _match_into(self, start: I8, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> int:
+        """Write rows from ``start[0]`` on, and where those of each event end; return the last end."""
         events = encoded.tables
         self._make_room(encoded)
         event = 0
         while True:
+            stamp, self._stamp = self._stamp, self._stamp + encoded.event_count
             status, event = _match_events(
                 self._tables,
                 events,
                 self._scratch,
-                (event, self._stamp, prefetch, self._all_mine),
+                (event, stamp, prefetch, self._all_mine),
                 self._out,
                 start,
             )
-            self._stamp += encoded.event_count
             if status == OK:
-                if start[-1] > rows_max:
-                    raise too_many_matches(int(start[-1]), rows_max)
-                return
+                count = start.item(-1)
+                if count > rows_max:
+                    raise too_many_matches(count, rows_max)
+                return count
             if len(self._out) > rows_max:
                 raise too_many_matches(len(self._out), rows_max)
             self._out = np.concatenate((self._out, np.empty_like(self._out)))
@@ -218,7 +221,7 @@ class LayoutIndex:
 
     def _make_room(self, encoded: EncodedBatch) -> None:
         """Make sure that the options of the widest event fit."""
-        if len(encoded.entry_label) <= self._entries_max:
+        if encoded.entry_start.item(-1) <= self._entries_max:
             return
         if encoded.columns is not None:
             entries_max = len(encoded.columns)

@@ -56,7 +56,10 @@ class Visibility:
             moment = (counts.rows, counts.windows, version, now_us)
             events = frozen(np.array(sorted(refused), np.int64)) if refused else _NO_EVENTS
             unordered = _keep_visible(rows, offsets, moment, self._lives, self._windows, events)
-            rows = rows[: offsets[-1]]
+            kept = offsets.item(-1)
+            if kept == len(rows) and not unordered:
+                return result
+            rows = rows[:kept]
             if unordered:
                 rows = rows[np.argsort(event_handle_keys(offsets, self._lives[0][rows]))]
         return MatchResult(offsets, rows, delta_us)
