@@ -86,7 +86,7 @@ def test_tests_keys_and_pairs(case: Any, draw: st.DataObject) -> None:
         if is_pruned:
             check_pruned(keyed, removed, bounds[1], spaces.label_start)
         pairs = Pairs(DEFAULT_LIMITS)
-        pairs._event, pairs._row = np.empty(1, np.int32), np.empty(1, np.int32)
+        pairs.out = np.empty(1, np.int32), np.empty(1, np.int32)
         keyed.match(encoded._replace(bit_start=frozen(np.zeros(1, np.int64))), *bounds, pairs)
         event, row = pairs.arrays()
         assert sorted(zip(event.tolist(), row.tolist(), strict=True)) == expected

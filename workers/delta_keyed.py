@@ -24,6 +24,7 @@ from pubsub_cluster.workers.kernels import keyed as match_kernels
 from pubsub_cluster.workers.kernels import keyed_prune as prune_kernels
 from pubsub_cluster.workers.kernels import keyed_rows as row_kernels
 from pubsub_cluster.workers.kernels._jit import OK, Settled
+from pubsub_cluster.workers.kernels.keyed_rows import RowSource
 from pubsub_cluster.workers.kernels.keyed_tables import (
     CLAUSES,
     CODE_BITS,
@@ -137,19 +138,12 @@ class KeyedRows:
     """
 
     def __init__(self, catalogue: CatalogueReader, layout: LayoutView, lookup: Lookup) -> None:
-        columns = catalogue.columns
-        self._columns = columns
-        self._rows = row_kernels.RowSource(
-            *(frozen(getattr(columns, name)) for name in row_kernels.RowSource._fields)
-        )
+        self._columns = catalogue.columns
+        self._rows, predicates, constants = catalogue_sources(catalogue)
         attribute_of = np.full(int(layout.attribute_catalogue.max(initial=-1)) + 1, -1, np.int32)
         attribute_of[layout.attribute_catalogue] = np.arange(len(layout.attribute_catalogue), dtype=np.int32)
         self._label_start: I8 = frozen(layout.label_start)
-        self._sources = (
-            PredicateSource(*(frozen(getattr(columns, name)) for name in PredicateSource._fields)),
-            ConstantSource(*(frozen(getattr(columns, name)) for name in ConstantSource._fields)),
-            LabelSource(frozen(attribute_of), lookup, self._label_start),
-        )
+        self._sources = predicates, constants, LabelSource(frozen(attribute_of), lookup, self._label_start)
         attribute_count = len(layout.attribute_catalogue)
         self._facts = KeyedFacts(
             np.zeros(2 * attribute_count, np.int32),
@@ -169,12 +163,12 @@ class KeyedRows:
     @property
     def clause_count(self) -> int:
         """Clauses held."""
-        return int(self._tables.used[CLAUSES])
+        return int(self._tables.used.item(CLAUSES))
 
     @property
     def pruned_version(self) -> int:
         """Rows that were removed at this version or before may be missing."""
-        return int(self._tables.used[PRUNED])
+        return int(self._tables.used.item(PRUNED))
 
     def clear(self) -> None:
         """Forget all rows; the choice of pairs stays."""
@@ -206,16 +200,16 @@ class KeyedRows:
             Rows that keys cannot hold; they are not here.
         """
         left = np.empty(stop - first, np.int32)
-        found: list[I4] = []
+        found = 0
         while True:
             span = (first, stop, *shard, version)
             status, first, count = _add_rows(
-                span, self._rows, self._sources, self._access, self._tables, self._point_of, left
+                span, self._rows, self._sources, self._access, self._tables, self._point_of, left[found:]
             )
-            found.append(left[:count].copy())
+            found += count
             if status == OK:
                 self._hung = _places(self._access.hung)
-                return np.concatenate(found)
+                return left[:found]
             self._tables = _with_more_room(self._tables)
 
     def review(self) -> bool:
@@ -301,6 +295,15 @@ class KeyedRows:
         return clause[kept], attribute[kept], share[kept]
 
 
+def catalogue_sources(catalogue: CatalogueReader) -> tuple[RowSource, PredicateSource, ConstantSource]:
+    """Return a catalogue's columns as the delta's kernels take them."""
+    rows, predicates, constants = (
+        [frozen(getattr(catalogue.columns, name)) for name in group._fields]
+        for group in (RowSource, PredicateSource, ConstantSource)
+    )
+    return RowSource(*rows), PredicateSource(*predicates), ConstantSource(*constants)
+
+
 def can_be_keyed(layout: LayoutView) -> bool:
     """Tell whether the labels of a layout fit into keys."""
     return len(layout.row_catalogue) > 0 and int(layout.label_start[-1]) < SLOTS_MAX
@@ -308,7 +311,7 @@ def can_be_keyed(layout: LayoutView) -> bool:
 
 def _places(marks: npt.NDArray[np.uint8]) -> I4:
     """Return where there is a mark, int32."""
-    return frozen(np.flatnonzero(marks).astype(np.int32))
+    return frozen(marks.nonzero()[0].astype(np.int32))
 
 
 def _empty_tables() -> KeyedTables:

@@ -145,7 +145,7 @@ class MatchEngine:
             Whether all rows of `counts` are there.
         """
         delta = self._generations[generation].delta
-        return delta.extend(counts.rows, (shard_idx, shard_count), version, rows_max)
+        return delta.prepare(counts.rows, (shard_idx, shard_count), version, rows_max)
 
     def read(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> EventBatch:
         """Return the events of a checked payload, for `match_batch`; the next call may end its use."""
@@ -203,18 +203,17 @@ class MatchEngine:
             )
         base, delta, base_rows = known
         limit = self._limits.matches_per_batch_max
-        encoded = None
-        found = np.zeros(batch.event_count + 1, np.int64), _NONE
-        if len(base.row_catalogue):
-            if counts.rows > base_rows:  # newer rows are matched against all labels at once
-                encoded = base.encode(batch)
-                found = base.match(encoded, limit)
-            else:
-                found = base.match_batch(batch, limit)
+        if not len(base.row_catalogue):
+            encoded, found = None, (np.zeros(batch.event_count + 1, np.int64), _NONE)
+        elif counts.rows > base_rows:  # newer rows are matched against all labels at once
+            encoded = base.encode(batch)
+            found = base.match(encoded, limit)
+        else:
+            encoded, found = None, base.match_batch(batch, limit)
+        if counts.rows <= base_rows:
+            return MatchResult(found[0], base.row_catalogue.take(found[1]), 0)
         started_ns = time.perf_counter_ns()
-        pairs = (_NONE, _NONE)
-        if counts.rows > base_rows:
-            pairs = delta.match(batch, encoded, counts.rows, shard_idx, shard_count, version)
+        pairs = delta.match(batch, encoded, counts, shard_idx, shard_count, version)
         delta_us = (time.perf_counter_ns() - started_ns) // 1_000
         total = len(found[1]) + len(pairs[0])
         if total > limit:

@@ -16,6 +16,7 @@ from pubsub_cluster.workers.kernels._jit import OK
 PAIRS_MIN = 16_384
 PairArrays: TypeAlias = tuple[I4, I4]
 Step: TypeAlias = tuple[int, int, int]
+NO_PAIRS: PairArrays = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.int32))
 
 
 class Pairs:
@@ -25,13 +26,29 @@ class Pairs:
     ----------
     limits : Limits
         ``matches_per_batch_max`` is the most pairs.
+
+    Attributes
+    ----------
+    out : tuple of (int32[], int32[])
+        Events and rows, for kernels to write to.
+    count : int
     """
 
     def __init__(self, limits: Limits) -> None:
         self._limit = limits.matches_per_batch_max
-        self._event = np.empty(PAIRS_MIN, np.int32)
-        self._row = np.empty(PAIRS_MIN, np.int32)
-        self._count = 0
+        self.out: PairArrays = np.empty(PAIRS_MIN, np.int32), np.empty(PAIRS_MIN, np.int32)
+        self._first_out = self.out
+        self.count = 0
+
+    def clear(self) -> None:
+        """Forget all pairs, and release the memory that a large batch added."""
+        self.out, self.count = self._first_out, 0
+
+    def advance_to(self, count: int) -> None:
+        """Record that `out` holds this many pairs; raises `LimitError`."""
+        if count > self._limit:
+            raise too_many_matches(count, self._limit)
+        self.count = count
 
     def fill(self, run: Callable[[int, int, PairArrays], Step], at: int) -> None:
         """Call a kernel until it is through, with more room whenever it asks for it.
@@ -40,7 +57,7 @@ class Pairs:
         ----------
         run : callable
             Called with where to go on, how many pairs there are, and (event, row) to write more to; returns
-            a status, where to go on, and how many pairs there are, or will be where it begins anew.
+            a status, where to go on, and how many pairs there are.
         at : int
             Where to begin.
 
@@ -50,26 +67,18 @@ class Pairs:
             Too many pairs.
         """
         while True:
-            status, at, self._count = run(at, self._count, (self._event, self._row))
-            if self._count > self._limit:
-                raise too_many_matches(self._count, self._limit)
+            status, at, count = run(at, self.count, self.out)
+            self.advance_to(count)
             if status == OK:
                 return
-            self.make_room(max(self._count, 2 * len(self._event)))
-
-    def make_room(self, room: int) -> None:
-        """Make room for so many pairs; those that are there stay."""
-        more = max(room - len(self._event), 0)
-        if more:
-            self._event = np.concatenate((self._event, np.empty(more, np.int32)))
-            self._row = np.concatenate((self._row, np.empty(more, np.int32)))
-
-    def __len__(self) -> int:
-        return self._count
+            event, row = (np.concatenate((column, np.empty_like(column))) for column in self.out)
+            self.out = event, row
 
     def arrays(self) -> PairArrays:
-        """Return events and rows, read-only."""
-        return frozen(self._event[: self._count]), frozen(self._row[: self._count])
+        """Return events and rows, read-only; valid until `clear`."""
+        if not self.count:
+            return NO_PAIRS
+        return frozen(self.out[0][: self.count]), frozen(self.out[1][: self.count])
 
 
 def too_many_matches(seen: int, limit: int) -> LimitError:
