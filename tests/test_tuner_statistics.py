@@ -18,6 +18,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.code_space import CodeSpaces, build_code_spaces, gather_predicates
 from pubsub_cluster.tuner import process, statistics
 from pubsub_cluster.tuner.messages import Sample, SampleTaken
+from pubsub_cluster.tuner.payload_sample import PayloadSample
 from pubsub_cluster.tuner.statistics import EventSample
 
 EVENTS = [{"a": n % 7, "b": ("x", "y", n)[n % 3], "c": n % 2 == 0, "d": "no predicate's"} for n in range(40)]
@@ -82,11 +83,11 @@ def test_what_is_told_of_a_batch_is_what_was_taken_of_it(monkeypatch: pytest.Mon
     said: list[Any] = []
     monkeypatch.setattr(loop, "_say", said.append)
     slab = SimpleNamespace(read=lambda _: (payload.header, payload.buffers))
-    parts = {"slab": slab, "schema": EMPTY_SCHEMA, "limits": DEFAULT_LIMITS, "events": EventSample()}
+    parts = {"slab": slab, "events": PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)}
     for name, part in parts.items():
         monkeypatch.setattr(loop, f"_{name}", part, raising=False)  # what `TunerSetup` would make
     for _ in range(5):
         loop._sample(Sample(3))
     loop._context.destroy(linger=0)
-    assert said[0] == SampleTaken(3, 1_000, 1_000)
+    assert said[0] == SampleTaken(3, 1_024, 1_024)
     assert [message.held_count for message in said] == np.cumsum([one.event_count for one in said]).tolist()

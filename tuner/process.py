@@ -18,9 +18,10 @@ from typing import Any
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.batch import decode_payload, event_values
+from pubsub_cluster.language.batch import Payload, decode_payload, event_values
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.payload_slice import slice_payload
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue_store import rows_for
@@ -44,9 +45,9 @@ from pubsub_cluster.tuner.frequencies_file import read_frequencies
 from pubsub_cluster.tuner.group_builder import form_group_map
 from pubsub_cluster.tuner.held import HeldSegments
 from pubsub_cluster.tuner.live import LiveTables, told
+from pubsub_cluster.tuner.payload_sample import PayloadSample
 from pubsub_cluster.tuner.report import summarise
 from pubsub_cluster.tuner.self_check import check_event
-from pubsub_cluster.tuner.statistics import EventSample
 from pubsub_cluster.tuner.trees import TreeChoice
 
 HEARTBEAT_S = 1.0
@@ -107,7 +108,7 @@ class TunerLoop:
             case wire.TunerSetup():
                 self._configure(message)
             case wire.SchemaExtended(schema):
-                self._schema = Schema.from_json(schema)
+                self._schema = self._events.schema = Schema.from_json(schema)
             case wire.Sample():
                 gently(functools.partial(self._sample, message))
             case wire.Tune():
@@ -152,7 +153,7 @@ class TunerLoop:
         self._catalogues = Catalogues()
         self._slab = SlabReader.attach(setup.slab_segment)
         self._owner = Owner(setup.cluster_id, setup.owner_pid, setup.owner_start_ticks)
-        self._events = EventSample()
+        self._events = PayloadSample(self._schema, self._limits)
         self._live, self._live_over = LiveTables(), ""
         self._say(wire.TunerReady())
 
@@ -174,16 +175,21 @@ class TunerLoop:
         differences: list[wire.Difference] = []
         try:
             header, buffers = self._slab.read(lent.chunk_idx)
-            raw = decode_payload(header, buffers, self._schema, self._limits)
-            event_count = self._events.add(raw)
-            if lent.check is not None and lent.check.event_idx not in raw.refused:
-                values = event_values(raw, lent.check.event_idx)
-                catalogue = self._catalogues.of(lent.check.catalogue_segment)
-                checked_rows, differences = check_event(catalogue, values, lent.check, self._random)
+            event_count = self._events.add(header, buffers)
+            if lent.check is not None:
+                checked_rows, differences = self._check(Payload(header, list(buffers), {}), lent.check)
         except PubSubError as error:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
         self._say(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences))
+
+    def _check(self, payload: Payload, check: wire.Check) -> tuple[int, list[wire.Difference]]:
+        header, buffers, _ = slice_payload(payload, check.event_idx, check.event_idx + 1)
+        raw = decode_payload(header, buffers, self._schema, self._limits)
+        if raw.refused:
+            return 0, []
+        catalogue = self._catalogues.of(check.catalogue_segment)
+        return check_event(catalogue, event_values(raw, 0), check, self._random)
 
     @fault_point("tuner.fold")
     def _fold(self, request: wire.Fold) -> None:
@@ -197,7 +203,7 @@ class TunerLoop:
                 catalogue,
                 counts,
                 request.version,
-                self._events if self._imported is None else self._imported,
+                self._events.decoded() if self._imported is None else self._imported,
                 request.generation,
                 partition_count=self._setup.partition_count,
                 configuration=self._live.configure,
@@ -251,7 +257,9 @@ class TunerLoop:
     def _form_groups(self, request: wire.FormGroups) -> None:
         try:
             catalogue = self._catalogues.of(request.catalogue_segment)
-            segment, summary = form_group_map(catalogue, request, self._events.events(), self._owner)
+            segment, summary = form_group_map(
+                catalogue, request, self._events.decoded().events(), self._owner
+            )
         except Exception as error:
             log.exception("no groups were formed")
             shown = (

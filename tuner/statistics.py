@@ -98,11 +98,6 @@ class EventSample:
         self._event_count_max = event_count_max
         self.event_count = 0
 
-    @property
-    def is_full(self) -> bool:
-        """Whether old events make room for new ones from now on."""
-        return self.event_count + self._events_per_batch_max > self._event_count_max
-
     def add(self, raw: RawBatch) -> int:
         """Take events of a batch; return how many. The arrays are copied, never referred to."""
         accepted = accepted_events(raw)

@@ -1,0 +1,155 @@
+"""An engine indexes and compacts itself, and its answers stay right meanwhile, also between threads."""
+
+from __future__ import annotations
+
+import random
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import pytest
+
+from pubsub_cluster import Engine, PubSubError
+from pubsub_cluster.embedded import index, policy, table
+from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.shm import catalogue_store
+
+
+def random_rule(rng: random.Random) -> str:
+    a, b = rng.randrange(5), rng.randrange(5)
+    return rng.choice([f"a = {a} AND n.b{b} = {b}", f"a > {a} OR NOT n.b1 = {b}", f't CONTAINS "{a}{b}"'])
+
+
+@pytest.mark.parametrize("kernels", [True, False])
+def test_churn_gives_the_answers_of_the_naive_matcher(
+    kernels: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not kernels:
+        request.getfixturevalue("interpreted")
+    monkeypatch.setattr(table, "DEAD_ROWS_MIN", 100)
+    monkeypatch.setattr(policy, "CHANGES_MIN", 70)
+    rng, engine, naive = random.Random(1), Engine(injected_clock=True), NaiveMatcher()
+    listed: dict[str, tuple[str, int, str]] = {}
+    for step in range(700):
+        name, rule, until = f"r{rng.randrange(40)}", random_rule(rng), step + rng.randint(1, 80)
+        if name not in listed:
+            listed[name] = name, engine.subscribe(rule, id=name, valid_until=until).handle, rule
+            naive.subscribe(name, parse_text(rule), valid_until=until)
+        elif rng.random() < 0.5:
+            engine.update(name, rule, valid_until=until)
+            naive.update(name, parse_text(rule), valid_until=until)
+            listed[name] = *listed[name][:2], rule
+        else:
+            engine.unsubscribe(name)
+            naive.unsubscribe(name)
+            del listed[name]
+        event = {"a": step % 5, "n": {f"b{b}": rng.randrange(5) for b in range(5)}, "t": str(rng.random())}
+        expected = naive.match(event, step)
+        assert engine.match(event, at=step) == expected
+        if step % 5 == 0:
+            assert engine.publish([{}, event], ids=True).ids_of(1) == expected
+            assert list(engine.subscriptions()) == list(listed.values())
+    assert engine.generation >= 8 if kernels else engine.generation == 0
+
+
+def test_a_full_engine_takes_endless_changes() -> None:
+    engine = Engine(rows_max=500)
+    engine.subscribe_many({"id": f"r{n}", "expr": "a = -1", "metadata": {"n": n}} for n in range(500))
+    made = engine.update_many({"id": f"r{n % 500}", "expr": f"a = {n}"} for n in range(12_000))
+    assert not any(isinstance(result, PubSubError) for result in made)
+    assert engine.match({"a": 11_507}) == ["r7"]
+    assert engine.describe("r7")["metadata"] == {"n": 7}
+    assert [listed.expression for listed in engine.subscriptions()] == [
+        f"a = {n}" for n in range(11_500, 12_000)
+    ]
+    with pytest.raises(LimitError, match="rows_max"):
+        engine.subscribe("a = 1")
+    engine.unsubscribe("r7")
+    fits, refused = engine.subscribe_many([{"expr": "a = 1"}] * 2)
+    assert engine.match({"a": 1}) == [fits.id] and "rows_max" in str(refused)
+
+
+def test_a_few_large_dead_rows_do_not_fill_the_catalogue(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(catalogue_store, "CAPACITY_LEAST", catalogue_store.CAPACITY_LEAST._replace(heap=1))
+    engine, text = Engine(rows_max=50), "x" * 50_000
+    engine.subscribe("a = 1", id="s")
+    made = engine.update_many({"id": "s", "expr": f'a = "{n}{text}"'} for n in range(30))
+    assert [result.id for result in made] == ["s"] * 30
+    made = engine.subscribe_many({"id": f"r{n}", "expr": f'b = "{n}{text}"'} for n in range(20))
+    assert isinstance(made[-1], LimitError)
+    assert list(engine)[1:] == [result.id for result in made if not isinstance(result, PubSubError)]
+    assert engine.match({"a": f"29{text}", "b": f"3{text}"}) == ["s", "r3"]
+
+
+@pytest.mark.parametrize("sampling", [True, False])
+def test_the_index_is_built_by_the_next_match(sampling: bool) -> None:
+    engine = Engine(sampling=sampling)
+    for generation in (1, 2):
+        engine.subscribe_many({"expr": f"a = {n}"} for n in range(1_100))
+        assert engine.generation == generation - 1
+        assert len(engine.match({"a": 7})) == engine.generation == generation
+    for number in range(1_100):
+        assert len(engine.match({"a": number})) == 2
+    assert engine.generation == 2 + sampling
+    engine.subscribe("a = 7")
+    assert len(engine.match({"a": 7})) == 3
+    assert engine.generation == 2 + sampling
+
+
+def test_a_failed_build_costs_only_speed(caplog: pytest.LogCaptureFixture) -> None:
+    engine = Engine()
+    engine.subscribe("a = 1", id="s")
+    with mock.patch.object(index, "build_layout", side_effect=MemoryError) as build:
+        assert engine.match({"a": 1}) == engine.match({"a": 1}) == ["s"]
+    assert build.call_count == 1 and "not rebuilt" in caplog.text
+
+
+def test_threads_get_their_own_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(table, "DEAD_ROWS_MIN", 50)
+    engine = Engine()
+
+    def work(user: int) -> None:
+        for turn in range(40):
+            name = engine.subscribe(f"user = {user}", id=f"{user}-{turn}").id
+            for _ in range(5):
+                assert engine.match({"user": user}) == [name]
+                assert engine.publish([{"user": user}] * 2, ids=True).ids == [name] * 2
+            engine.unsubscribe(name)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(work, range(4)))
+    assert engine.generation >= 3
+
+
+def calls_until_build(rule: policy.RebuildPolicy, version: int, total_s: float, delta_s: float) -> int | None:
+    """After a build of 1 s and calls of 10 ms, count the calls of this cost that lead to the next build."""
+    rule.built(1, 2_000, 100_000, 1.0)
+    for first_s in [30.0, *[0.01] * (policy.WINDOW_CALLS - 1)]:  # the first call compiles
+        rule.measured(100, first_s, first_s - 0.01)
+    for calls in range(10_000):
+        if rule.asks_for_build(version, 4_000):
+            return calls
+        rule.measured(100, total_s, delta_s)
+    return None
+
+
+@pytest.mark.parametrize(
+    ("version", "total_s", "delta_s", "calls"),
+    [
+        pytest.param(1, 0.014, 0, None, id="noise"),
+        pytest.param(2, 0.01, 0, 5_000, id="cheap change"),
+        pytest.param(2, 0.014, 0.004, 500, id="costly new rows"),
+        pytest.param(2, 0.025, 0, 200, id="slower after a change"),
+        pytest.param(25_001, 0.01, 0, 0, id="many changes"),
+    ],
+)
+def test_a_build_has_to_pay(version: int, total_s: float, delta_s: float, calls: int | None) -> None:
+    assert calls_until_build(policy.RebuildPolicy(), version, total_s, delta_s) == pytest.approx(
+        calls, abs=10
+    )
+
+
+def test_slower_events_alone_lead_to_ever_rarer_builds() -> None:
+    rule = policy.RebuildPolicy()
+    assert [calls_until_build(rule, 1, 0.115, 0) for _ in range(3)] == pytest.approx([80, 320, 1_280], abs=10)

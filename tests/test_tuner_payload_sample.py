@@ -1,0 +1,54 @@
+"""The sample copies bytes, decodes each event at most once, and is bounded."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import orjson
+import pytest
+
+from pubsub_cluster.client.publishing import payload_of
+from pubsub_cluster.language.batch import decode_payload, event_values
+from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.tuner import payload_sample
+from pubsub_cluster.tuner.payload_sample import PayloadSample
+
+EVENTS = [{"a": number, "t": f"t{number}"} for number in range(4_096)]
+COLUMNS = {"a": np.arange(4_096), "t": [event["t"] for event in EVENTS]}
+
+
+def values_of(sample: PayloadSample, name: str) -> list[Any]:
+    raw = sample.decoded().events()
+    return [event_values(raw, event_idx)[name][0] for event_idx in range(raw.event_count)]
+
+
+@pytest.mark.parametrize("batch", [EVENTS, orjson.dumps(EVENTS), COLUMNS], ids=["dicts", "json", "columns"])
+def test_evenly_spaced_events_are_copied(batch: Any) -> None:
+    sample, payload = PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS), payload_of(batch)
+    buffers = [bytearray(buffer) for buffer in payload.buffers]
+    assert sample.add(payload.header, buffers) == 1_024
+    for buffer in buffers:
+        buffer[:] = bytes(len(buffer))
+    assert values_of(sample, "a") == list(range(0, 4_096, 4))
+    assert values_of(sample, "t") == [f"t{number}" for number in range(0, 4_096, 4)]
+
+
+def test_only_the_newest_events_are_decoded_and_only_once() -> None:
+    sample = PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)
+    with mock.patch.object(payload_sample, "decode_payload", wraps=decode_payload) as decode:
+        for event in EVENTS:
+            sample.add_document("json", orjson.dumps(event))
+        sample.add_document("json", b"{broken")
+        assert not decode.called
+        assert values_of(sample, "a") == values_of(sample, "a") == list(range(2_049, 4_096))
+    assert sum(call.args[0]["event_count"] for call in decode.call_args_list) == 2_048
+
+
+def test_large_events_are_bounded_by_bytes() -> None:
+    sample = PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)
+    for number in range(20):
+        sample.add_document("json", orjson.dumps({"a": number, "t": "x" * 1_000_000}))
+    assert values_of(sample, "a") == list(range(12, 20))
