@@ -5,6 +5,7 @@
 #   make faults MINUTES=2     kill processes of a cluster under load, check every answer
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
+#   make fuzz MINUTES=2       compare the event scanner with the plain decoder, bounds checks on
 #   make slow                 the tests that take long or much memory
 #   make matchers             the tests of the papers' matchers and experiments, which make test leaves out
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
@@ -68,6 +69,10 @@ faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/run.py --minutes $(MINUTES)
 
 MINUTES ?= 2
+
+.PHONY: fuzz
+fuzz: $(VENV)/.installed-dev
+	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python tests/scan_fuzz.py --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
 
 durable-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/durable.py --kills $(KILLS)

@@ -92,6 +92,8 @@ class Dimensions:
             entries = batch.attributes.get(name)
             if entries is not None:
                 is_odd |= self._fill(name, entries, values)
+            if batch.wide:
+                is_odd[[wide.event for wide in batch.wide.get(name, ())]] = True
         is_odd[list(batch.refused)] = False
         return Rows(values, is_odd)
 

@@ -227,7 +227,15 @@ def emit_json(value: Any) -> None:
     """Print one JSON document on one line."""
     import orjson
 
-    click.echo(orjson.dumps(value, default=str, option=orjson.OPT_SERIALIZE_NUMPY).decode())
+    try:
+        text = orjson.dumps(value, default=str, option=orjson.OPT_SERIALIZE_NUMPY)
+    except orjson.JSONEncodeError:  # events may hold integers beyond 64 bits
+        import msgspec
+
+        text = msgspec.json.encode(
+            value, enc_hook=lambda one: one.tolist() if hasattr(one, "tolist") else str(one)
+        )
+    click.echo(text.decode())
 
 
 def emit_lines(values: list[dict[str, Any]]) -> None:

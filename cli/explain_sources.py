@@ -209,7 +209,9 @@ class ClusterSource:
         from pubsub_cluster.language.limits import Limits
         from pubsub_cluster.language.text_form import parse_text
 
-        limits = Limits(**self._client.hello()["limits"])
+        hello = self._client.hello()
+        values_max = hello.get("values_per_event_max", hello["limits"]["attributes_per_event_max"])
+        limits = Limits(**{"values_per_event_max": values_max, **hello["limits"]})
         if isinstance(written, str):
             return parse_text(written, self.schema, limits)
         return expression_from_json(written, limits)

@@ -56,7 +56,7 @@ def listen(
       pubsub-cluster listen ann --durable mailer
       pubsub-cluster listen --unmatched
     """
-    import orjson
+    import msgspec
 
     if (owner is None) != unmatched or (unmatched and durable is not None):
         raise click.UsageError("Name an OWNER, or else give --unmatched (which is never durable).")
@@ -86,7 +86,7 @@ def listen(
             else:
                 named = zip(found.ids, found.handles, strict=True)
                 told = ", ".join(f"{name} (handle {handle})" for name, handle in named)
-                event = orjson.dumps(found.event).decode()
+                event = msgspec.json.encode(found.event).decode()
                 place = f"{found.batch_id}[{found.event_index}]"
                 click.echo(printable(f"{place} -> {told or 'nobody'}  {event}"))
             seen_count += 1

@@ -41,6 +41,7 @@ METRICS = (
     Metric("generation", "Generation of the layout in force", ("generation",)),
     Metric("batches_open", "Batches accepted and not answered", ("batches_open",)),
     Metric("chunks_free", "Free places for batches; at 0 publishers are told to wait", ("chunks_free",)),
+    Metric("fallback_events_total", "Events that the compiled scanner left to Python", ("fallback_events",)),
     Metric("listeners", "Connections that listen", ("listeners",)),
     *(
         Metric(f"{name}_total", text, ("counters", name))

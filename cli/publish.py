@@ -16,6 +16,7 @@ from pubsub_cluster.cli.explain_sources import sigma_form
 from pubsub_cluster.cli.lines import PAUSE, read_lines
 from pubsub_cluster.cli.match import renames, rules_options
 from pubsub_cluster.cli.render import counted, printable
+from pubsub_cluster.language.documents import split_json_array
 from pubsub_cluster.language.errors import EventError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.language.timestamps import parse_instant
 
@@ -84,15 +85,13 @@ def read_batches(file: Iterable[bytes], events_per_batch: int, size_bytes_max: i
         return
     if first[1].lstrip().startswith(b"["):
         try:
-            events = msgspec.json.decode(
-                first[1] + b"".join(line for _, line in lines), type=list[msgspec.Raw]
-            )
+            events = split_json_array(first[1] + b"".join(line for _, line in lines))
         except msgspec.DecodeError as error:
             raise EventError(
                 f"the file begins with a bracket but is not a JSON array: {error}",
                 remedy="Write one array of events, or one event per line.",
             ) from None
-        for some in _cut(((0, bytes(event)) for event in events), events_per_batch, size_bytes_max):
+        for some in _cut(((0, event) for event in events), events_per_batch, size_bytes_max):
             yield Piece(b"[" + b",".join(event for _, event in some) + b"]", [])
         return
     for some in _cut(chain([first], lines), events_per_batch, size_bytes_max):

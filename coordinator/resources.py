@@ -60,7 +60,7 @@ COORDINATOR_COUNTERS = (
     "generations",
 )
 _lives = itertools.count(1)  # of this process: a restore begins another one
-WORKER_COUNTERS = ("tasks", "events", "busy_us")
+WORKER_COUNTERS = ("tasks", "events", "busy_us", "fallback_events")
 
 
 class Resources:

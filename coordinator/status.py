@@ -32,12 +32,15 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 def greeting(coordinator: Coordinator) -> dict[str, Any]:
     """Return what a client is told when it says hello."""
+    limits = asdict(coordinator.config.limits)
     return {
         "cluster_id": coordinator.resources.cluster_id,
         "life": coordinator.resources.life,
         "version": PROTOCOL_VERSION,
         "requests": REQUESTS_MAX,
-        "limits": asdict(coordinator.config.limits),
+        # Outside `limits`, where released clients accept no new key.
+        "values_per_event_max": limits.pop("values_per_event_max"),
+        "limits": limits,
         "schema": coordinator.config.schema.to_json(),
     }
 
@@ -87,6 +90,7 @@ def status(coordinator: Coordinator) -> dict[str, Any]:
         "multicast": {**coordinator.multicast.status(), "forming": coordinator.groups.status()},
         "unmatched_listeners": coordinator.delivery.unmatched.count,
         "counters": resources.own_counters(),
+        "fallback_events": resources.counters.totals()["fallback_events"],
         "workers": workers,
         "tuner": {
             "pid": coordinator.backend.pid(None),

@@ -263,7 +263,7 @@ def _converted(attribute: Attribute, value: Any, is_constant: bool = False) -> b
         if kind is str and (number := attribute._number.get(value)) is not None:
             return number
     elif kind is int:
-        if INT64_MIN <= value <= INT64_MAX:
+        if INT64_MIN <= value <= INT64_MAX or (domain is DomainKind.FLOAT and not is_constant):
             return value  # type: ignore[no-any-return]
     elif domain is DomainKind.TIMESTAMP:
         if kind is str and (instant_us := timestamp_us(value)) is not None:

@@ -15,7 +15,8 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.language.decode_columns import decode_columns
-from pubsub_cluster.language.decode_rows import decode_rows, row_decoder
+from pubsub_cluster.language.decode_rows import decode_rows
+from pubsub_cluster.language.documents import DECODERS, repair_json
 from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.payload import Buffer
@@ -100,8 +101,8 @@ def events_as_json(
     data = memoryview(buffers[1])
     documents = [bytes(data[offsets[event_idx] : offsets[event_idx + 1]]) for event_idx in event_idxs]
     if header["format"] == "json":
-        return documents
-    decode = row_decoder("msgpack")
+        return list(map(repair_json, documents))  # strict decoders refuse a lone surrogate
+    decode = DECODERS["msgpack"]
     return [msgspec.json.encode(_spelt(decode(document))) for document in documents]
 
 

@@ -9,6 +9,7 @@ enumerated and hierarchical values) are looked at one by one, and converted once
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -76,10 +77,10 @@ def decode_columns(
         entries = _Column(view, event, row, reader, refused).entries()
         if entries is not None:
             attributes[view.name] = entries
-    if has_many:
-        entry_count_max = reader.limits.attributes_per_event_max
+    entry_count_max = reader.limits.event_values_max
+    if has_many or len(attributes) > entry_count_max:
         for event_idx in np.flatnonzero(entry_count > entry_count_max).tolist():
-            _refuse(refused, event_idx, lambda: refuse_count(entry_count_max))
+            _refuse(refused, event_idx, partial(refuse_count, int(entry_count[event_idx]), reader.limits))
     if refused:
         attributes = without_events(attributes, refused, event_count)
     raw = RawBatch(event_count, attributes, refused)

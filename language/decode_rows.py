@@ -14,10 +14,10 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Any, TypeAlias
 
-import msgspec
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.event_types import checked_batch
 from pubsub_cluster.language.events import EventReader
@@ -29,12 +29,18 @@ from pubsub_cluster.language.raw_batch import (
     RawBatch,
     TextEntries,
     Value,
+    WideInteger,
 )
-from pubsub_cluster.language.values import encode_texts, number_keys_float64, number_keys_int64
+from pubsub_cluster.language.values import (
+    encode_texts,
+    is_wide,
+    nearest_float,
+    number_keys_float64,
+    number_keys_int64,
+)
 
 _SCALARS = frozenset({int, float, str, bool, type(None)})
 
-Decode: TypeAlias = Callable[[Any], Any]
 _Built: TypeAlias = Any  # what the builder of a kind returns
 
 # From values of one kind to arrays: a wide integer or a lone surrogate raises.
@@ -46,9 +52,12 @@ _BUILDERS: dict[type, Callable[[list[Any]], _Built]] = {
 }
 
 
-def row_decoder(batch_format: str) -> Decode:
-    """Return the function from the bytes of one event to its object, for ``json`` or ``msgpack``."""
-    return msgspec.json.Decoder().decode if batch_format == "json" else msgspec.msgpack.Decoder().decode
+def decode_event(document: bytes | memoryview, batch_format: str) -> Any:
+    """Decode one ``json`` or ``msgpack`` document, or raise `EventError`."""
+    try:
+        return DECODERS[batch_format](document)
+    except (*DECODE_ERRORS, TypeError) as found:  # TypeError: a MessagePack map as a key
+        raise EventError(f"the event is no {batch_format} document", seen=str(found)) from None
 
 
 def decode_rows(
@@ -62,7 +71,6 @@ def decode_rows(
     With `picked`, only these events, numbered in their order here.
     """
     batch_format: str = header["format"]
-    decode = row_decoder(batch_format)
     offsets = np.frombuffer(buffers[0], dtype="<i8").tolist()
     data = memoryview(buffers[1])
     events: list[Any] = []
@@ -70,10 +78,9 @@ def decode_rows(
     bounds = pairwise(offsets) if picked is None else ((offsets[one], offsets[one + 1]) for one in picked)
     for event_idx, (start, end) in enumerate(bounds):
         try:
-            events.append(decode(data[start:end]))
-        except DECODE_ERRORS as found:
+            events.append(decode_event(data[start:end], batch_format))
+        except EventError as error:
             events.append(None)
-            error = EventError(f"the event is no {batch_format} document", seen=str(found))
             error.fields["event_index"] = event_idx
             refused[event_idx] = error
     return transpose_events(events, reader, refused)
@@ -93,7 +100,7 @@ def transpose_events(
         Events refused already; their objects are not looked at.
     """
     refused = {} if refused is None else refused
-    entry_count_max = reader.limits.attributes_per_event_max
+    entry_count_max = reader.limits.event_values_max
     columns, special = _deal(events, entry_count_max, refused)
     if any([column.expand() for column in columns.values()]):
         entry_count = Counter(chain.from_iterable(column.event_idxs for column in columns.values()))
@@ -105,8 +112,9 @@ def transpose_events(
             special.update(found)
         elif not special and (entries := column.entries(len(events))):
             attributes[name] = entries
+    wide: dict[str, list[WideInteger]] = {}
     if special:
-        flattened = _flatten_special(events, special, reader, refused)
+        flattened = _flatten_special(events, special, reader, refused, wide)
         for name in sorted(columns.keys() | flattened.keys(), key=str):
             column = _merged(columns.get(name), flattened.get(name), special)
             entries = column.entries(len(events))
@@ -114,7 +122,7 @@ def transpose_events(
                 attributes.pop(name, None)
             else:
                 attributes[name] = entries
-    raw = RawBatch(len(events), attributes, refused)
+    raw = RawBatch(len(events), attributes, refused, wide or None)
     return raw if reader.schema.types is None else checked_batch(raw, reader.schema.types)
 
 
@@ -173,7 +181,7 @@ class _Column:
         if not self.kinds <= _SCALARS:
             wrong += self._where(lambda value: type(value) not in _SCALARS)
         if not self._is_plain(reader.limits.string_size_bytes_max):
-            wrong += self._where(lambda value: not _passes(reader, name, value))
+            wrong += self._where(lambda value: is_wide(value) or not _passes(reader, name, value))
         declared = reader.schema.get(name)
         if declared is None:
             if reader.schema.closed:
@@ -313,7 +321,11 @@ def _passes(reader: EventReader, name: str, value: Any) -> bool:
 
 
 def _flatten_special(
-    events: Sequence[Any], special: set[int], reader: EventReader, refused: dict[int, EventError]
+    events: Sequence[Any],
+    special: set[int],
+    reader: EventReader,
+    refused: dict[int, EventError],
+    wide: dict[str, list[WideInteger]],
 ) -> dict[str, _Column]:
     """Flatten special events one by one; return their canonical values by attribute, or refuse them."""
     columns = _Columns()
@@ -326,7 +338,12 @@ def _flatten_special(
             continue
         for name, values in flat.items():
             add_event, add_value = columns.add[name]
+            position = 0
             for value in values:
+                if type(value) is int and is_wide(value):
+                    wide.setdefault(name, []).append(WideInteger(event_idx, position, value))
+                    value = nearest_float(value)
+                position += type(value) is int or type(value) is float
                 add_event(event_idx)
                 add_value(value)
     return columns

@@ -2,27 +2,31 @@
 
 Nested objects are flattened by joining names with a dot, arrays become several values, nulls and empty
 lists are missing. Everything that is not plain JSON, or is outside a limit or a declared domain, makes the
-event refused, with an `EventError` that names the attribute; nothing is coerced or cut. Most events are
-flat: `EventReader.flatten` takes scalars in one pass and leaves objects and arrays to a slower walk.
+event refused, with an `EventError` that names the attribute; nothing is coerced or cut. Paths that join
+to the same name are one attribute with several values.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from datetime import UTC, date, datetime, time, timedelta
+from itertools import repeat
 from typing import Any, NoReturn, TypeAlias
 
+from pubsub_cluster.language.documents import repair_key, repair_text
 from pubsub_cluster.language.errors import DomainError, EventError, LimitError, PubSubError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.raw_batch import Value
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.values import check_name, utf8_size_bytes
+from pubsub_cluster.language.values import check_name, is_wide, utf8_size_bytes
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
 
 # Names that passed `check_name` are remembered, up to so many per reader.
 _KNOWN_NAMES_MAX = 65_536
 _READERS_MAX = 16
+_CONTAINERS = (dict, list, tuple)
 # Undeclared names for which a similar declared name was looked up, up to so many per reader.
 _SUGGESTIONS_MAX = 256
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -50,6 +54,7 @@ class EventReader:
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self.schema = schema
         self.limits = limits
+        self._values_max = limits.event_values_max
         self._known_names: set[str] = set()
         self._declared = {each.name: (each, _UNCHANGED_TYPE.get(each.domain)) for each in schema.attributes}
         self._numbers = {each.name: _numbers_of_values(each) for each in schema.attributes if each.values}
@@ -59,45 +64,58 @@ class EventReader:
         """Return the values of `event` by attribute; see `flatten_event`."""
         if not isinstance(event, dict):
             raise EventError("the event is not an object", seen=type(event).__name__, limit="a JSON object")
-        known, size_max = self._known_names, self.limits.string_size_bytes_max
-        is_declaring = bool(self._declared) or self.schema.closed
-        flat: FlatEvent = {}
-        nested: list[tuple[str, Any]] = []
-        for name, value in event.items():
-            if name not in known:
-                self.check_name(name)
-            kind = type(value)
-            if kind is str:
-                if not value.isascii() or len(value) > size_max:
-                    self.check_text(name, value)
-            elif kind is int:
-                if not INT64_MIN <= value <= INT64_MAX:
-                    self.check_scalar(name, value)
-            elif kind is float:
-                if value != value:
-                    self.check_scalar(name, value)
-            elif value is None:
-                continue
-            elif kind is not bool:
-                if isinstance(value, dict | list | tuple):
-                    nested.append((name, value))
-                    continue
-                value = self._checked_scalar(name, value)
-            if is_declaring:
-                value = self._declared_value(name, value)
-            flat[name] = (value,)
-        if nested:
-            flat = self._with_nested(flat, nested)
-        elif len(flat) > self.limits.attributes_per_event_max:
-            refuse_count(self.limits.attributes_per_event_max)
+        found: dict[str, list[Value]] = {}
+        # One iterator over (name, value) for each open object or array.
+        stack = [self._members("", event)]
+        while stack:
+            for name, value in stack[-1]:
+                if isinstance(value, _CONTAINERS):
+                    if len(stack) > self.limits.nesting_depth_max:
+                        _refuse_depth(self.limits)
+                    is_object = isinstance(value, dict)
+                    stack.append(self._members(f"{name}.", value) if is_object else zip(repeat(name), value))
+                    break
+                if value is not None:
+                    if name not in self._known_names:
+                        self.check_name(name)
+                    found.setdefault(name, []).append(self.scalar(name, value))
+            else:
+                stack.pop()
+        value_count = sum(map(len, found.values()))
+        if value_count > self._values_max:
+            refuse_count(value_count, self.limits)
+        if value_count > len(found):
+            for name, values in found.items():
+                if len(values) > 1 and name in self._declared and self._declared[name][0].unique:
+                    refuse_several(name, len(values))
+        flat = {name: tuple(values) for name, values in found.items()}
         if self.schema.types is not None:
             self.schema.types.check_event(flat)
         return flat
 
+    def _members(self, prefix: str, members: Any) -> Iterator[tuple[str, Any]]:
+        """Check the keys of an object; return its values with their full names."""
+        if not self._known_names.issuperset(members):
+            members = {repair_key(key): value for key, value in members.items()}
+            for key in members:
+                self.check_name(key)
+        return zip(map(prefix.__add__, members), members.values(), strict=True)
+
+    def scalar(self, name: str, value: Any) -> Value:
+        """Return the canonical form of one value that is not null, or raise `EventError`."""
+        if type(value) is str:
+            if not value.isascii() or len(value) > self.limits.string_size_bytes_max:
+                value = repair_text(value)
+                self.check_text(name, value)
+        elif type(value) is not int:
+            value = self._checked_scalar(name, value)
+        return self._declared_value(name, value)
+
     def check_name(self, name: Any) -> None:
         """Raise `EventError` unless `name` can name an attribute of an event."""
         try:
-            check_name(name, limits=self.limits, error=EventError)
+            if name != "":
+                check_name(name, limits=self.limits, error=EventError)
         except LimitError as found:
             raise as_event_error(found) from None
         if len(self._known_names) < _KNOWN_NAMES_MAX:
@@ -126,18 +144,10 @@ class EventReader:
         kind = type(value)
         if kind is str:
             self.check_text(name, value)
-        elif kind is int:
-            if not INT64_MIN <= value <= INT64_MAX:
-                raise EventError(
-                    f"attribute {name!r} has an integer outside 64 bits",
-                    seen=value,
-                    limit=[INT64_MIN, INT64_MAX],
-                    attribute=name,
-                )
         elif kind is float:
             if math.isnan(value):
                 raise EventError(f"attribute {name!r} is NaN", remedy="Leave it out.", attribute=name)
-        elif kind is not bool:
+        elif kind is not bool and kind is not int:
             raise EventError(
                 f"attribute {name!r} has a value of a type that JSON does not have",
                 seen=kind.__name__,
@@ -148,7 +158,7 @@ class EventReader:
 
     def _checked_scalar(self, name: str, value: Any) -> Any:
         """Return a scalar that is checked; of an instant where the attribute is one, its microseconds."""
-        if isinstance(value, datetime) and value.utcoffset() is not None:
+        if _is_instant(value):
             declared = self._declared.get(name)
             if declared is not None and declared[0].domain is DomainKind.TIMESTAMP:
                 return (value - _EPOCH) // _MICROSECOND
@@ -163,7 +173,9 @@ class EventReader:
                 self.refuse_undeclared(name)
             return value
         attribute, unchanged_type = declared
-        return value if type(value) is unchanged_type else self.canonical(attribute, value)
+        if type(value) is unchanged_type and not is_wide(value):
+            return value
+        return self.canonical(attribute, value)
 
     def unchanged_type(self, name: str) -> type | None:
         """Return the type whose values a declared attribute takes as they are, if there is one."""
@@ -187,68 +199,6 @@ class EventReader:
             return attribute.canonical_value(value)
         except DomainError as found:
             raise as_event_error(found) from None
-
-    def _with_nested(self, flat: FlatEvent, nested: list[tuple[str, Any]]) -> FlatEvent:
-        """Add the values of the event's objects and arrays to those of its scalars."""
-        found: dict[str, list[Value]] = {}
-        # The structural path behind each name: two paths may not join to one name.
-        owners: dict[str, tuple[str, ...]] = {name: () for name in flat}
-        entry_count = len(flat)
-        # Names from the root, object or array, its depth. Popped in the order of the event.
-        pending: list[tuple[tuple[str, ...], Any, int]] = [
-            ((name,), node, 1) for name, node in reversed(nested)
-        ]
-        while pending:
-            path, node, depth = pending.pop()
-            if isinstance(node, dict):
-                inner = [(self._extended(path, name), value, depth + 1) for name, value in node.items()]
-            elif isinstance(node, list | tuple):
-                inner = [(path, value, depth + 1) for value in node]
-            else:
-                if node is not None:
-                    entry_count += 1
-                    self._take(path, node, found, owners)
-                continue
-            if depth > self.limits.nesting_depth_max:
-                raise EventError(
-                    "the event is nested too deeply",
-                    limit=self.limits.nesting_depth_max,
-                    remedy="Flatten it before it is published.",
-                    limit_name="nesting_depth_max",
-                )
-            pending.extend(reversed(inner))
-        if entry_count > self.limits.attributes_per_event_max:
-            refuse_count(self.limits.attributes_per_event_max)
-        for name, values in found.items():
-            declared = self._declared.get(name)
-            if declared is not None and declared[0].unique and len(values) > 1:
-                refuse_several(name, len(values))
-            flat[name] = tuple(values)
-        return flat
-
-    def _extended(self, path: tuple[str, ...], name: Any) -> tuple[str, ...]:
-        if name not in self._known_names:
-            self.check_name(name)
-        return (*path, name)
-
-    def _take(
-        self,
-        path: tuple[str, ...],
-        value: Any,
-        found: dict[str, list[Value]],
-        owners: dict[str, tuple[str, ...]],
-    ) -> None:
-        name = path[0] if len(path) == 1 else ".".join(path)
-        if len(path) > 1 and name not in self._known_names:
-            self.check_name(name)
-        value = self._declared_value(name, self._checked_scalar(name, value))
-        if owners.setdefault(name, path) != path:
-            raise EventError(
-                f"two entries of the event have the name {name!r} once they are flattened",
-                remedy="Rename one of them.",
-                attribute=name,
-            )
-        found.setdefault(name, []).append(value)
 
     def refuse_undeclared(self, name: str) -> NoReturn:
         """Raise the `EventError` of an attribute that a closed schema does not declare."""
@@ -324,18 +274,33 @@ def refuse_several(name: str, count: int) -> NoReturn:
     )
 
 
-def refuse_count(entry_count_max: int) -> NoReturn:
-    """Raise the error of an event with more entries than the limit allows."""
+def refuse_count(value_count: int, limits: Limits) -> NoReturn:
+    """Raise the error of an event with more values than the limit allows."""
     raise EventError(
         "the event has too many entries",
-        limit=entry_count_max,
-        remedy="Publish fewer attributes, or fewer values of one.",
-        limit_name="attributes_per_event_max",
+        seen=value_count,
+        limit=limits.event_values_max,
+        remedy=f"Publish fewer values, or raise `{limits.event_values_setting}`.",
+        limit_name=limits.event_values_setting,
     )
 
 
+def _refuse_depth(limits: Limits) -> NoReturn:
+    raise EventError(
+        "the event is nested too deeply",
+        limit=limits.nesting_depth_max,
+        remedy="Flatten it before it is published.",
+        limit_name="nesting_depth_max",
+    )
+
+
+def _is_instant(value: Any) -> bool:
+    # pandas.NaT is a datetime whose `utcoffset` raises.
+    return isinstance(value, datetime) and value.tzinfo is not None and value.utcoffset() is not None
+
+
 def _remedy_of(value: Any) -> str | None:
-    if isinstance(value, datetime) and value.utcoffset() is not None:
+    if _is_instant(value):
         return "Declare the attribute as `timestamp`, or send RFC 3339 text or integer microseconds."
     # By their names, because who reads events of JSON needs no NumPy for it.
     if isinstance(value, date | time | timedelta) or type(value).__name__ in ("datetime64", "timedelta64"):

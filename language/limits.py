@@ -19,6 +19,8 @@ PATTERN_STEPS_MAX = 4_096
 """Instructions of a compiled regular expression, a class of characters being one: where the cache of states
 does not help, a character of a text costs as many, of some 15 ns each."""
 
+_COLUMNS_DEFAULT = 4_096
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:
@@ -33,7 +35,7 @@ class Limits:
     clauses_max : int
         Up to this many clauses a subscription is stored as clauses, beyond it as a Boolean program.
     attributes_per_event_max : int
-        Entries (attribute, value) of one event after flattening.
+        Columns of one batch. If changed from its default, it also replaces `values_per_event_max`.
     string_size_bytes_max : int
         UTF-8 bytes of one string, in an event or as a constant.
     name_size_bytes_max : int
@@ -50,12 +52,14 @@ class Limits:
         (event, subscription) pairs that one batch may give; beyond it the batch is refused.
     subscriptions_max : int
         Live subscriptions; the catalogue has room for twice as many rows.
+    values_per_event_max : int
+        Values of one event after flattening.
     """
 
     nodes_per_subscription_max: int = 20_000
     nesting_depth_max: int = 128
     clauses_max: int = 64
-    attributes_per_event_max: int = 4_096
+    attributes_per_event_max: int = _COLUMNS_DEFAULT
     string_size_bytes_max: int = 1 << 20
     name_size_bytes_max: int = 1_024
     metadata_size_bytes_max: int = 4_096
@@ -64,6 +68,18 @@ class Limits:
     subscriptions_per_request_max: int = 10_000
     matches_per_batch_max: int = 16_000_000
     subscriptions_max: int = 1 << 24
+    values_per_event_max: int = 1 << 20
+
+    @property
+    def event_values_setting(self) -> str:
+        """Name of the setting that bounds an event's values; existing configurations set the older one."""
+        is_default = self.attributes_per_event_max == _COLUMNS_DEFAULT
+        return "values_per_event_max" if is_default else "attributes_per_event_max"
+
+    @property
+    def event_values_max(self) -> int:
+        """The most values that one event may have."""
+        return int(getattr(self, self.event_values_setting))
 
 
 DEFAULT_LIMITS = Limits()

@@ -17,6 +17,7 @@ encoding it does. A timestamp takes none of these texts.
 
 from __future__ import annotations
 
+import io
 import sys
 from array import array
 from collections.abc import Mapping, Sequence
@@ -28,6 +29,7 @@ import msgspec
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.payload_arrow import columns_of_arrow, is_arrow, values_of_arrow
@@ -86,8 +88,8 @@ class Payload(NamedTuple):
 def payload_from_dicts(events: Sequence[Mapping[str, Any]]) -> Payload:
     """Return a payload of events given as dictionaries.
 
-    An event that cannot be encoded (an integer beyond 64 bits, a lone surrogate, a foreign type) is sent as
-    nil and its error is kept in `Payload.refused`.
+    An event that cannot be encoded (a foreign type) is sent as nil, and its error
+    is kept in `Payload.refused`.
     """
     refused: dict[int, EventError] = {}
     encode = _ENCODER.encode
@@ -97,11 +99,28 @@ def payload_from_dicts(events: Sequence[Mapping[str, Any]]) -> Payload:
         parts = []
         for event_idx, event in enumerate(events):
             try:
-                parts.append(encode(event))
+                parts.append(pack_event(event))
             except ENCODE_ERRORS as found:
                 parts.append(_NIL)
                 refused[event_idx] = _encoding_error(event_idx, event, found)
     return _rows_payload("msgpack", parts, refused)
+
+
+def pack_event(event: Any) -> bytes:
+    """Encode one event as MessagePack, or raise one of `ENCODE_ERRORS`."""
+    try:
+        return _ENCODER.encode(event)
+    except (OverflowError, UnicodeEncodeError):
+        return _ENCODER.encode(packable(event))
+
+
+def json_bytes(data: Buffer | str) -> bytes:
+    """Return JSON text as UTF-8 without a byte order mark."""
+    try:
+        document = data.encode() if isinstance(data, str) else bytes(data)
+    except UnicodeEncodeError as error:
+        document = repair_text(error.object).encode()
+    return document.removeprefix(b"\xef\xbb\xbf")
 
 
 def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
@@ -112,26 +131,22 @@ def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
     Raises
     ------
     CallerError
-        An array that is not well formed, or text with lone surrogates.
+        An array that is not well formed.
     """
-    try:
-        document = data.encode() if isinstance(data, str) else bytes(data)
-    except UnicodeEncodeError as found:
-        raise CallerError("the JSON text is not valid Unicode", seen=str(found)) from None
-    document = document.removeprefix(b"\xef\xbb\xbf").strip(b" \t\r\n")
+    document = json_bytes(data).lstrip(b" \t\r\n")
     if document.startswith(b"["):
         try:
-            raws = msgspec.json.decode(document, type=list[msgspec.Raw])
+            return _rows_payload("json", split_json_array(document), {})
         except DECODE_ERRORS as found:
             raise CallerError(
                 "the JSON array of events is not well formed",
                 seen=str(found),
                 remedy="Send one object per line: then a bad line costs only its own event.",
             ) from None
-        return _rows_payload("json", [bytes(raw) for raw in raws], {})
-    lines = [line for line in (line.strip() for line in document.split(b"\n")) if line]
+    # Reading lines uses memchr; `bytes.split` looks at one byte at a time.
+    lines = list(filter(None, map(bytes.strip, io.BytesIO(document))))
     if len(lines) > 1 and not _is_json(lines[0]) and _is_json(document):
-        lines = [document]  # a single object, written over several lines
+        lines = [document.rstrip()]  # a single object, written over several lines
     return _rows_payload("json", lines, {})
 
 
@@ -292,7 +307,7 @@ def _list_buffers(values: list[Any]) -> tuple[str, list[Buffer]] | None:
         if kinds == {float}:
             return "float64", [_bytes_of(np.array(values, dtype="<f8"))]
     except (OverflowError, UnicodeEncodeError):
-        pass  # as rows, so that only the events with such values are refused
+        pass  # rows can carry wide integers and lone surrogates
     return None
 
 
@@ -374,7 +389,7 @@ def _encoding_error(event_idx: int, event: Any, found: Exception) -> EventError:
 
 def _is_json(text: bytes) -> bool:
     try:
-        msgspec.json.decode(text)
+        decode_json(text)
     except DECODE_ERRORS:
         return False
     return True

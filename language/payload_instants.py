@@ -19,7 +19,7 @@ _YEARS_MAX = 10**12
 
 def instants_of(
     array: npt.NDArray[np.datetime64], valid: npt.NDArray[np.bool_]
-) -> npt.NDArray[np.int64] | list[int | None]:
+) -> npt.NDArray[np.int64] | list[object]:
     """Return microseconds since the epoch, rounded down.
 
     Parameters
@@ -30,9 +30,8 @@ def instants_of(
 
     Returns
     -------
-    int64[event_count], or list of int or None
-        A list, None where there is no instant, if 64 bits do not hold all: the events with those that they
-        do not hold are refused like any with such a number, and no others.
+    int64[event_count], or list
+        A list if some do not fit 64 bits. Those stay ``datetime64``, so only their events are refused.
     """
     unit, step = np.datetime_data(array.dtype)
     if unit in ("Y", "M"):
@@ -42,8 +41,8 @@ def instants_of(
         counts, step_us = array.astype(np.int64), step * _LONGER_US[unit]
         far = (counts > INT64_MAX // step_us) | (counts < -(INT64_MAX // step_us))
         if (far & valid).any():
-            pairs = zip(counts.tolist(), valid.tolist(), strict=True)
-            return [count * step_us if is_valid else None for count, is_valid in pairs]
+            exact = [array[at] if far[at] else count * step_us for at, count in enumerate(counts.tolist())]
+            return [value if is_valid else None for value, is_valid in zip(exact, valid, strict=True)]
     elif unit in _SHORTER_PER_US and step == 1:  # NumPy's own rounding steps over the smallest number
         return np.floor_divide(array.astype(np.int64), _SHORTER_PER_US[unit])
     return array.astype("datetime64[us]").astype(np.int64)

@@ -79,6 +79,14 @@ class AttributeEntries(NamedTuple):
     booleans: BooleanEntries | None = None
 
 
+class WideInteger(NamedTuple):
+    """An integer beyond 64 bits; `position` counts the numbers of its attribute within its event."""
+
+    event: int
+    position: int
+    value: int
+
+
 class RawBatch(NamedTuple):
     """A decoded batch.
 
@@ -88,11 +96,24 @@ class RawBatch(NamedTuple):
     attributes : dict of str to AttributeEntries
     refused : dict of int to EventError
         By event index; each error has ``fields["event_index"]``.
+    wide : dict of str to list of WideInteger, optional
+        Exact values, by attribute, of the integers whose keys are rounded.
     """
 
     event_count: int
     attributes: dict[str, AttributeEntries]
     refused: dict[int, EventError]
+    wide: dict[str, list[WideInteger]] | None = None
+
+    def wide_rows(self, name: str) -> dict[int, int]:
+        """Return the wide integers of an attribute, by their row in its `NumberEntries`."""
+        if not self.wide or (numbers := self.attributes.get(name, AttributeEntries()).numbers) is None:
+            return {}
+        return {
+            int(numbers.event.searchsorted(np.int32(event))) + position: value
+            for event, position, value in self.wide.get(name, ())
+            if event not in self.refused
+        }
 
 
 def without_events(
@@ -131,10 +152,14 @@ def event_values(raw: RawBatch, event_idx: int) -> dict[str, tuple[Value, ...]]:
             values += (bool(value) for value in booleans.value[first:stop].tolist())
         if numbers is not None:
             first, stop = _event_rows(numbers.event, event_idx)
-            for whole, part in zip(
-                numbers.whole[first:stop].tolist(), numbers.part[first:stop].tolist(), strict=True
-            ):
-                values.append(number_of_key(whole, part))
+            exact = list(
+                map(number_of_key, numbers.whole[first:stop].tolist(), numbers.part[first:stop].tolist())
+            )
+            if raw.wide and exact:
+                for event, position, value in raw.wide.get(name, ()):
+                    if event == event_idx:
+                        exact[position] = value
+            values += exact
         if texts is not None:
             first, stop = _event_rows(texts.event, event_idx)
             for start, end in zip(

@@ -19,6 +19,7 @@ import zlib
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+import msgspec
 import numpy as np
 import numpy.typing as npt
 import orjson
@@ -144,7 +145,7 @@ class Record:
 
     def head(self) -> dict[str, Any]:
         """Return who published what: ``publisher``, ``batch_id``, ``event_index``, ``event``."""
-        head = orjson.loads(memoryview(self._data)[self._starts[6] :])
+        head = msgspec.json.decode(memoryview(self._data)[self._starts[6] :])  # orjson rounds wide integers
         if not isinstance(head, dict):
             raise ProtocolError("the head of a record is no object", seen=str(head)[:40])
         return head

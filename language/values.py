@@ -7,6 +7,8 @@ Numbers of both kinds, 64-bit integers and IEEE doubles, are compared by their *
 - x >= 2**63: ``(INT64_MAX, x)``; x < -2**63: ``(INT64_MIN, x)``; infinities are ordinary members of these.
 
 Equal numbers have equal keys bit by bit (-0.0 becomes 0.0). NaN has no key; it is refused before.
+An event may hold a *wide* integer, one beyond 64 bits. It gets the key of the nearest double, and its exact
+value travels beside the keys (`RawBatch.wide`).
 """
 
 from __future__ import annotations
@@ -41,6 +43,19 @@ def number_key(number: int | float) -> tuple[int, float]:
         whole = math.trunc(number)
         return whole, number - whole + 0.0  # "+ 0.0" turns -0.0 into 0.0
     return (INT64_MAX if number > 0 else INT64_MIN), number
+
+
+def is_wide(value: object) -> bool:
+    """Return whether `value` is an integer outside the signed 64-bit range."""
+    return type(value) is int and not INT64_MIN <= value <= INT64_MAX
+
+
+def nearest_float(number: int) -> float:
+    """Round an integer to a double; beyond the largest one, to infinity."""
+    try:
+        return float(number)
+    except OverflowError:
+        return math.inf if number > 0 else -math.inf
 
 
 def number_of_key(whole: int, part: float) -> int | float:

@@ -15,8 +15,6 @@ from hashlib import blake2b
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-import msgspec
-
 from pubsub_cluster.language.errors import EventError, LimitError, PubSubError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.expression import Expression
@@ -27,7 +25,6 @@ from pubsub_cluster.logs.files import BadLine, Block, OnBad, parse_line
 from pubsub_cluster.logs.projection import (
     Projection,
     SourceClass,
-    is_inexact,
     lines_to_take_whole,
     roots_of,
     text_of,
@@ -142,18 +139,16 @@ class EventForm:
             The line is no event.
         """
         event = parse_line(line)
-        return None if event is None else self.flattened(event, line)
+        return None if event is None else self.flattened(event)
 
-    def flattened(self, event: Event, line: bytes) -> Event:
-        """Return the event of a line flat and renamed, and its integers exact.
+    def flattened(self, event: Event) -> Event:
+        """Return an event flat and renamed.
 
         Raises
         ------
         EventError
-            Two entries of the event have one name, or it is nested too deeply.
+            It exceeds a limit.
         """
-        if is_inexact(event.values()):
-            event = msgspec.json.decode(line)
         if any(map(_is_deep, event.values())):
             event = self._without_objects(event)
         for old, new in self.renamed.items():
@@ -228,7 +223,7 @@ class Detector:
         self._projection = Projection(expressions, form.values, form.sources())
         self._roots = self._projection.roots.union(form.renamed, *map(roots_of, form.renamed))
         self._projector = LineProjector(
-            self._projection.gate_attributes, self._projection.fields, form.renamed, self._source_of
+            self._projection.gate_attributes, self._projection.fields, form.renamed, self._source_of, limits
         )
         self._match = match
         self._on_bad = on_bad
@@ -265,7 +260,7 @@ class Detector:
                     if i in whole or i in unusual:
                         read = unusual.get(i) or self._read(lines[i])
                         assert read is not None
-                        keys[i] = self._key(lines[i], read, i in whole, found, fresh)
+                        keys[i] = self._key(read, i in whole, found, fresh)
                     else:
                         keys[i] = self._plain_key(text[span[0] : span[1]], found, fresh)
                 except EventError as error:
@@ -297,25 +292,24 @@ class Detector:
             return None
         is_flat = not self._roots.isdisjoint(event)
         if is_flat:
-            event = self._form.flattened(event, line)
+            event = self._form.flattened(event)
         gate_values = list(map(event.get, self._projection.gate_attributes))
         return _Unusual(event, is_flat, self._projection.class_of(gate_values))
 
     def _plain_key(
         self, text: bytes, found: dict[bytes, tuple[int, ...]], fresh: dict[bytes, Event]
     ) -> bytes:
-        """Return the digest of a projection that is the text of an object.
+        """Return the digest of a projection that the projector cut out.
 
         What is known of it goes to `found`, what is not to `fresh`.
         """
         key = blake2b(text, digest_size=DIGEST_SIZE_BYTES).digest()
         if not self._is_known(key, found, fresh):
-            fresh[key] = self._form.seen(self._form.flattened(parse_line(text) or {}, text))
+            fresh[key] = self._form.seen(self._projector.event_of(text))
         return key
 
     def _key(
         self,
-        line: bytes,
         read: _Unusual,
         is_whole: bool,
         found: dict[bytes, tuple[int, ...]],
@@ -327,13 +321,12 @@ class Detector:
         """
         event, is_flat, source = read
         names: Sequence[str] = source.fields
-        values = list(map(event.get, names))
-        if is_whole or (float in map(type, values) and is_inexact(values)):
+        if is_whole:
             if not is_flat:
-                event = self._form.flattened(event, line)
-            names = list(event) if is_whole else names
-            values = list(map(event.get, names))
-        # A list, which no text of an object is.
+                event = self._form.flattened(event)
+            names = list(event)
+        values = list(map(event.get, names))
+        # A list, so it differs from everything that the projector writes.
         text = text_of([names, values] if is_whole else values)
         key = blake2b(text, digest_size=DIGEST_SIZE_BYTES).digest()
         if not self._is_known(key, found, fresh):

@@ -19,9 +19,9 @@ from operator import mul
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO, NamedTuple, cast
 
-import orjson
-
+from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.language.payload import DECODE_ERRORS
 from pubsub_cluster.sigma_rules.documents import UNREADABLE
 
 BLOCK_SIZE_BYTES = 1 << 20
@@ -128,8 +128,8 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
         The line is not JSON, or not an object.
     """
     try:
-        found = orjson.loads(line)
-    except orjson.JSONDecodeError as error:
+        found = decode_json(line)
+    except DECODE_ERRORS as error:
         if not line.strip():
             return None
         raise EventError(

@@ -15,14 +15,13 @@ exact one (`pubsub_cluster.language.text_literals`). They are as false on the pr
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import Any, NamedTuple
 
 import orjson
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator
-from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.language.naive import Test, Values, compile_expression
 from pubsub_cluster.language.text_literals import line_literals, line_sieve
 from pubsub_cluster.workers.line_sieve import LITERAL_BYTES_MIN, LineSieve
@@ -141,12 +140,8 @@ class Projection:
         return found
 
     def _made(self, gate_values: Sequence[Any]) -> SourceClass:
-        if is_inexact(gate_values):
-            # What the event says exactly is not known here, so any rule may hold.
-            candidates = list(range(len(self._atoms)))
-        else:
-            values = self._read(dict(zip(self.gate_attributes, gate_values, strict=True)))
-            candidates = sorted(i for test, positions in self._gates if test(values) for i in positions)
+        values = self._read(dict(zip(self.gate_attributes, gate_values, strict=True)))
+        candidates = sorted(i for test, positions in self._gates if test(values) for i in positions)
         read: set[str] = set()
         anywhere: dict[Atom, None] = {}
         for i in candidates:
@@ -185,11 +180,6 @@ def text_of(values: Sequence[Any]) -> bytes:
         return orjson.dumps(values)
     except TypeError:  # an integer beyond 64 bits
         return repr(values).encode(errors="surrogatepass")
-
-
-def is_inexact(values: Iterable[Any]) -> bool:
-    """Say whether a number may be another one in the line: the decoder rounds integers beyond 64 bits."""
-    return any(type(value) is float and abs(value) > INT64_MAX for value in values)
 
 
 def roots_of(name: str) -> Iterator[str]:

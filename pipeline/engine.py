@@ -165,7 +165,7 @@ class _Part:
     def match(self, events: Payload, first: int, at_us: int, number: int) -> list[Found]:
         """Match events, the first of which is `first`; several pieces where they match too much for one."""
         count = events.header["event_count"]
-        batch = self.engine.read(events.header, events.buffers)
+        batch = self.engine.read(events.header, events.buffers, self.counts)
         try:
             result = self.engine.match_batch(batch, _GENERATION, self.counts)
         except LimitError:

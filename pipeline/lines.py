@@ -12,10 +12,12 @@ from typing import Any
 import msgspec
 import pyarrow as pa
 
+from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import EventReader, refuse_several
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.values import nearest_float
 
 INEXACT = "is a whole number that a double cannot hold exactly"
 TYPES = {
@@ -58,14 +60,13 @@ class LineReader:
         self._schema = schema
         self._mapping = mapping or {}
         self._id_name = id_name
-        self._decode = msgspec.json.Decoder().decode
         self._plain = EventReader(limits=limits)
         self._judge = EventReader(schema, limits)
 
     def read(self, line: bytes) -> tuple[dict[str, Any], list[Problem]]:
         """Return the values of one line by attribute, and what is wrong with it."""
         try:
-            flat = self._plain.flatten(self._decode(line))
+            flat = self._plain.flatten(decode_json(line))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             return {}, [(None, "the event is no json document", f"{error}: {_shown_line(line)}")]
         except EventError as error:
@@ -97,7 +98,7 @@ class LineReader:
         if attribute.domain in (DomainKind.INTEGER, DomainKind.TIMESTAMP):
             return canonical
         if attribute.domain is DomainKind.FLOAT:
-            if float(value) != value:
+            if nearest_float(value) != value:
                 raise EventError(f"attribute {attribute.name!r} {INEXACT}")
             return float(value)
         return value

@@ -178,7 +178,7 @@ class _Verification:
             engine.attach_layout(generation, self._layout, CatalogueCounts(*self._task.base_counts), mine)
         payload = payload_of(events)
         check_payload(payload.header, payload.buffers, self._limits)
-        batch = engine.read(payload.header, payload.buffers)
+        batch = engine.read(payload.header, payload.buffers, self._counts)
         result = engine.match_batch(batch, generation, self._counts, version=self._task.version)
         found = []
         for first, stop in zip(result.event_offsets[:-1], result.event_offsets[1:], strict=True):

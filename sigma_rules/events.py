@@ -51,13 +51,12 @@ class Normaliser:
         Raises
         ------
         EventError
-            Two entries have one name once they are flattened, a key is no text, the nesting is too deep, or a
-            value is of a type that JSON does not have.
+            A key is no text, the nesting is too deep, or a value is of a type that JSON does not have.
         """
         values: _Values = {}
         for name, value in event.items():
             if type(value) is str:
-                _add(values, name, [value])
+                values.setdefault(name, []).append(value)
             elif value is not None:
                 _flatten(values, name, value)
         given = {
@@ -98,8 +97,6 @@ def value_texts(value: Any) -> list[str | float]:
 
 def _flatten(values: _Values, name: str, value: Any) -> None:
     """Add an entry of the event that is no text, nested or not."""
-    found: _Values = {}
-    paths: dict[str, tuple[str, ...]] = {}
     pending: list[tuple[tuple[str, ...], Any, int]] = [((name,), value, 0)]
     while pending:
         path, node, depth = pending.pop()
@@ -110,36 +107,17 @@ def _flatten(values: _Values, name: str, value: Any) -> None:
         elif isinstance(node, list | tuple):
             inner = [(path, child, depth + 1) for child in node]
         else:
-            joined = _joined(path)
-            if paths.setdefault(joined, path) != path:
-                _refuse_name(joined)
-            found.setdefault(joined, []).extend(value_texts(node))
+            values.setdefault(_joined(path), []).extend(value_texts(node))
             continue
         if depth >= DEFAULT_LIMITS.nesting_depth_max:
             raise EventError("the event is nested too deeply", limit=DEFAULT_LIMITS.nesting_depth_max)
         pending.extend(reversed(inner))
-    for joined, texts in found.items():
-        _add(values, joined, texts)
 
 
 def _joined(path: tuple[Any, ...]) -> str:
     if not all(isinstance(name, str) for name in path):
         raise EventError("a name in the event is no text", seen=repr(path))
     return ".".join(path)
-
-
-def _add(values: _Values, name: str, texts: list[str | float]) -> None:
-    if name in values:
-        _refuse_name(name)
-    values[name] = texts
-
-
-def _refuse_name(name: str) -> None:
-    raise EventError(
-        f"two entries of the event have the name {name!r} once they are flattened",
-        remedy="Rename one of them.",
-        attribute=name,
-    )
 
 
 def _meets(values: _Values, where: Where) -> bool:

@@ -136,9 +136,9 @@ def test_bad_events_are_refused_by_index(client: Client) -> None:
     events: list[Any] = [
         {"n": 1},
         {"n": float("nan")},
-        {"n": 2**63},
-        {"": 1},
-        {"n": "\ud800"},
+        {"n": object()},
+        {1: 1},
+        {"n": b"bytes"},
         "no event",
         {"n": 2},
     ]

@@ -6,16 +6,17 @@ import json
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-import orjson
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.language.documents import decode_json
+from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.workers import line_projector
 from pubsub_cluster.workers.line_projector import LineProjector
 
 GATES = ("gate", "id")
-FIELDS = ("a", "b\u00e9", "long name of an attribute")
+FIELDS = ("a", "a.b", "b\u00e9", "long name of an attribute")
 NAMES = (*GATES, *FIELDS, "other", "old")
 
 
@@ -26,29 +27,35 @@ class Read(NamedTuple):
     fields: tuple[str, ...]
 
 
+def flat(line):
+    values = flatten_event(decode_json(line))
+    return {name: found[0] if len(found) == 1 else list(found) for name, found in values.items()}
+
+
 def read_of(event: dict[str, Any]) -> Read:
     gate = tuple(json.dumps(event.get(name)) for name in GATES)
     return Read(gate, (*GATES, *FIELDS) if event.get("gate") is not None else (*GATES, *FIELDS[1:]))
 
 
 def projector() -> LineProjector[Read]:
-    return LineProjector(GATES, FIELDS, ["old"], lambda line: read_of(orjson.loads(line)))
+    return LineProjector(GATES, FIELDS, ["old"], lambda line: read_of(flat(line)))
 
 
 def projected(lines: list[bytes]) -> list[dict[str, Any] | None]:
     """The kernels: an object for each line, None for a special one."""
-    found = projector().project(lines)
+    some = projector()
+    found = some.project(lines)
     objects: list[dict[str, Any] | None] = []
     for source, (start, stop), line in zip(found.sources, pairwise(found.bounds), lines, strict=True):
         assert source is not None or start == stop
-        objects.append(None if source is None else orjson.loads(found.text[start:stop] or b"{}"))
-        assert source is None or source == read_of(orjson.loads(line))
+        objects.append(None if source is None else some.event_of(found.text[start:stop]))
+        assert source is None or source == read_of(flat(line))
     return objects
 
 
 def projected_plainly(line: bytes) -> dict[str, Any]:
     """The reference, by a decoder; raises where the line is no event."""
-    event = orjson.loads(line)
+    event = flat(line)
     return {name: event[name] for name in read_of(event).fields if event.get(name) is not None}
 
 
@@ -92,11 +99,18 @@ ORDINARY = [
     b'{"id":18446744073709551616,"a":[]}',
     b'{"other":1,"other":2,"a":null}',
     b'{"z":null}',
+    b"{}",
+    b'{"a":{"b":1}}',
+    b'{"a":[[1]]}',
+    b'{"\\u0061":1}',
+    b'{"":1}',
+    b'{"a":"\\ud800"}',
+    b'{"a":1e5}',
+    b'{"a":' + b"9" * 41 + b"}",
 ]
 SPECIAL = [
     b"",
     b" \r",
-    b"{}",
     b"[]",
     b"{",
     b'{"a":1',
@@ -105,14 +119,10 @@ SPECIAL = [
     b'{"a":1} x',
     b'{"a" 1}',
     b'{"a":}',
-    b'{"a":{"b":1}}',
-    b'{"a":[[1]]}',
     b'{"a":[1,]}',
     b'{"a":[1',
     b'{"a":[1 2]}',
     b'{"a":1,"a":2}',
-    b'{"\\u0061":1}',
-    b'{"":1}',
     b'{"\xff":1}',
     b'{"a":"\xff"}',
     b'{"a":"\xff and eight more bytes"}',
@@ -121,13 +131,10 @@ SPECIAL = [
     b'{"a":"\\',
     b'{"a":"\\u00"}',
     b'{"a":"\\u00g0"}',
-    b'{"a":"\\ud800"}',
     b'{"a":"b}',
     b'{"a":01}',
     b'{"a":-}',
     b'{"a":1.}',
-    b'{"a":1e5}',
-    b'{"a":' + b"9" * 41 + b"}",
     b'{"a":nul}',
     b'{"old":1}',
     b'{"gate":"' + b"x" * line_projector.CLASS_SIZE_BYTES_MAX + b'"}',
@@ -156,5 +163,5 @@ def test_no_lines_and_no_gates() -> None:
     assert projector().project([]).sources == []
     everything: LineProjector[Read] = LineProjector((), ("a",), (), lambda line: Read((), ("a",)))
     found = everything.project([b'{"a":1,"b":2}', b"{}", b'{"b":2}'])
-    assert found.text == b'{"a":1}'
-    assert [source is None for source in found.sources] == [False, True, False]
+    assert everything.event_of(found.text) == {"a": 1}
+    assert [source is None for source in found.sources] == [False] * 3

@@ -12,17 +12,16 @@ import numpy as np
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from scan_fuzz import compare, rows_payload, run_seed
 from test_language_batch import CLOSED, SCHEMA, TIGHT, events_lists
 
-from pubsub_cluster.language.batch import Payload, decode_payload, event_values, payload_from_dicts
-from pubsub_cluster.language.events import event_reader
+from pubsub_cluster.language.batch import event_values, payload_from_dicts
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.workers import names as names_module
-from pubsub_cluster.workers.flat_batch import FlatBatch, raw_of, scan_rows
 from pubsub_cluster.workers.kernels import decimal
-from pubsub_cluster.workers.kernels.entries import SPECIAL
 from pubsub_cluster.workers.names import NameTable
+from pubsub_cluster.workers.scanner import Scanner
 
 clusters = st.sampled_from(
     [(EMPTY_SCHEMA, DEFAULT_LIMITS), (SCHEMA, DEFAULT_LIMITS), (CLOSED, DEFAULT_LIMITS), (SCHEMA, TIGHT)]
@@ -161,6 +160,13 @@ DOCUMENTS = [
     b'{"a":"\xf0\x9f\x98"}',
     b'{"a":"\x80"}',
     b'{"a":[]}',
+    b'{"a":[1}}',
+    b'{"a":[1,]}',
+    b'{"a":{"b":1},"a":{"c":1}}',
+    b'{"a.b":1,"a":{"b":2},"a.b":3}',
+    b'{"a.b.c":1,"a":{"b.c":2},"a.b.c":3}',
+    b'{"\\ud800":1,"\\udc00":2}',
+    *(b'{"a":' + b"[" * depth + b"1" + b"]" * depth + b"}" for depth in (128, 129)),
     b'{"a":[1,2]}',
     b'{"a":{"b":1}}',
     b'{"a":[1,"x"]}',
@@ -180,34 +186,18 @@ DOCUMENTS = [
 ]
 
 
-def rows_payload(name: str, documents: list[bytes]) -> Payload:
-    offsets = np.cumsum([0, *map(len, documents)]).astype(np.int64)
-    header = {"format": name, "event_count": len(documents)}
-    return Payload(header, [offsets.tobytes(), b"".join(documents)], {})
-
-
-def check(
-    payload: Payload, schema: Schema, limits: Limits, names: NameTable | None = None
-) -> tuple[FlatBatch, NameTable]:
-    """Compare values and refusals; scan twice, so that names are new at first and known then."""
-    names = names or NameTable(schema, limits)
-    expected = decode_payload(payload.header, payload.buffers, schema, limits)
-    reader = event_reader(schema, limits)
-    step = 1 + expected.event_count // 150
+def check(payload, schema, limits):
+    """Scan for no attribute, then twice for all of them, so that names are new at first and known then."""
+    names = NameTable(schema, limits)
+    compare(payload, Scanner(names, wants_all=False), wanted=())
     for _ in range(2):
-        flat = scan_rows(payload.header, payload.buffers, reader, names)
-        raw = raw_of(flat, names)
-        assert {at: error.to_dict() for at, error in flat.refused.items()} == {
-            at: error.to_dict() for at, error in expected.refused.items()
-        }
-        for event_idx in range(0, expected.event_count, step):
-            found = keyed(event_values(raw, event_idx))
-            assert found == keyed(event_values(expected, event_idx)), event_idx
-    return flat, names
+        compare(payload, Scanner(names))
+    return names
 
 
-def keyed(values: dict[str, tuple[Any, ...]]) -> dict[str, list[tuple[type, Any]]]:
-    return {name: [(type(value), value) for value in found] for name, found in values.items()}
+def test_seeded_random_documents():
+    total, scanned = np.sum([run_seed(seed) for seed in range(200)], axis=0)
+    assert total / 3 < scanned < total
 
 
 @pytest.mark.parametrize(
@@ -340,14 +330,28 @@ def test_decimals_half_way_go_to_even(mantissa: int, shift: int) -> None:
     assert found == float(int(exact))
 
 
-def test_plain_events_are_not_read_the_long_way() -> None:
-    """Common shapes stay with the kernel."""
-    plain = [b'{"a":1,"b":-2.75e3,"c":"text","d":true,"e":null}', '{"é":"naïve 😀", "x":0.1}'.encode()]
-    payload = rows_payload("json", plain)
+@pytest.mark.parametrize("batch_format", ["json", "msgpack"])
+def test_real_shapes_stay_in_the_kernel_and_unused_fields_are_skipped(batch_format):
+    event = {
+        "a": [{"b": 'caf\u00e9 "😀"\n', "c": None}, [{"b": -2.75e3}]],
+        "a.b": True,
+        "unused": {"": [2**64 - 1, "cut \ud83d", {}], "b": 1},
+    }
+    payload = payload_from_dicts([event])
+    if batch_format == "json":
+        payload = rows_payload("json", [json.dumps(event, indent=1).encode()])
     names = NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
-    flat = scan_rows(payload.header, payload.buffers, event_reader(EMPTY_SCHEMA, DEFAULT_LIMITS), names)
-    assert SPECIAL not in flat.event_first.tolist()
-    assert len(flat.data) == sum(map(len, plain)), "no text was read the long way"
+    names.want(["a.b"])
+    batch = compare(payload, Scanner(names, wants_all=False), ["a.b"])
+    assert event_values(batch.raw, 0) == {"a.b": (True, -2750, 'café "😀"\n')}
+    assert batch.fallback_count == 0
+    assert names.count == 2, "no other name was built"
+
+
+def test_declared_values_are_converted_without_decoding_the_event():
+    payload = rows_payload("json", [b'{"t":"1970-01-01T00:00:01Z","e":"low","n":2.0}', b'{"e":"none"}'])
+    batch = compare(payload, Scanner(NameTable(SCHEMA, DEFAULT_LIMITS)))
+    assert (batch.fallback_count, list(batch.refused)) == (1, [1])
 
 
 def test_names_and_entries_beyond_the_first_room(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -358,8 +362,8 @@ def test_names_and_entries_beyond_the_first_room(monkeypatch: pytest.MonkeyPatch
         for at in range(160)
     ]
     payload = rows_payload("json", [document.encode() for document in documents])
-    _, names = check(payload, EMPTY_SCHEMA, DEFAULT_LIMITS)
+    names = check(payload, EMPTY_SCHEMA, DEFAULT_LIMITS)
     assert names.epoch >= 1 and names.count == 1_120
     many = rows_payload("json", [b'{"a":1}', *[f'{{"{i}":1,"{i}b":2}}'.encode() for i in range(300)]] * 3)
-    check(many, EMPTY_SCHEMA, DEFAULT_LIMITS, names)
-    assert names.names()[:2] == ["a", "0"]
+    compare(many, Scanner(names))
+    assert [names.name_of(0), names.name_of(1)] == ["a", "0"]

@@ -138,7 +138,9 @@ def test_one_event_comes_back_as_it_was_given(events: list[dict[str, Any]]) -> N
     raw = decode_payload(payload.header, payload.buffers)
     for event_idx, event in enumerate(events):
         if event_idx not in raw.refused:
-            assert json.loads(event_as_json(payload.header, payload.buffers, event_idx)) == _spelt(event)
+            assert json.loads(event_as_json(payload.header, payload.buffers, event_idx)) == json.loads(
+                json.dumps(_spelt(event)).replace("\\ud800", "\\ufffd")
+            )
 
 
 @settings(max_examples=100, deadline=None)
@@ -200,9 +202,9 @@ def test_columns_from_arrays_and_lists() -> None:
     [
         ([1, "x", 2.5], []),
         ([1, [2, 3], None], []),
-        ([1, 2**63, 2], [1]),
-        (np.array([1, 2**63, 2], dtype=np.uint64), [1]),
-        (["x", "\ud800", "y"], [1]),
+        ([1, 2**63, 2], []),
+        (np.array([1, 2**63, 2], dtype=np.uint64), []),
+        (["x", "\ud800", "y"], []),
         ([np.int64(1), np.str_("x"), np.float32(0.5)], []),
         ([1.0, math.nan, 2.0], [1]),
         (np.array([1.0, math.nan, 2.0]), [1]),
@@ -240,7 +242,7 @@ def test_bytes_in_the_other_order_are_the_same_numbers() -> None:
     for order in "<>":
         payload = payload_from_columns({"a": np.array(wide, dtype=f"{order}u8")})
         raw = decode_payload(payload.header, payload.buffers)
-        assert set(raw.refused) == {0} and event_values(raw, 1) == {"a": (5,)}
+        assert [event_values(raw, at) for at in range(2)] == [{"a": (one,)} for one in wide]
 
 
 @pytest.mark.parametrize(
@@ -277,16 +279,16 @@ def test_json_lines() -> None:
     )
     raw = decode_payload(payload.header, payload.buffers)
     assert raw.event_count == 10
-    assert sorted(raw.refused) == [1, 2, 3, 4, 6, 7, 8]
-    assert "outside 64 bits" in str(raw.refused[1])
+    assert sorted(raw.refused) == [2, 3, 4, 7, 8]
+    assert event_values(raw, 1) == {"a": (12345678901234567890,)}
+    assert event_values(raw, 6) == {"a": ("\ufffd",)}
     assert event_values(raw, 5) == {"a": (2,)}
     assert event_values(raw, 9) == {"a": (1,), "a.b": (0,)}
     assert event_as_json(payload.header, payload.buffers, 0) == b'{"a": 1}'
     assert payload_from_json('{\n "a": 1\n}').header["event_count"] == 1
     with pytest.raises(CallerError, match="not well formed"):
         payload_from_json("[{]")
-    with pytest.raises(CallerError, match="Unicode"):
-        payload_from_json('{"a": "\ud800"}')
+    assert payload_from_json('{"a": "\ud800"}').buffers[1] == '{"a": "\ufffd"}'.encode()
 
 
 @pytest.mark.parametrize(
@@ -295,7 +297,7 @@ def test_json_lines() -> None:
         b"", b"\xc1", b"\x81\x01\x02", b"\x91\x01", b"\x81\xa1a\xc4\x01x", b"\xa1\xff", b"\x81\xa1a",
         b"\x81\xa1a\xd6\xff\x00\x00\x00\x00", b"\x81\xa1\xff\x01", b"\x91" * 3000 + b"\xc0",
         b"\x81\xa1a" * 500 + b"\xc0", b"\x81\xc0\x01", b"\x81\xcb\x7f\xf8\x00\x00\x00\x00\x00\x00\x01",
-        b"\xdd\xff\xff\xff\xff", b"\x81\xa1a\xcf" + b"\xff" * 8,
+        b"\xdd\xff\xff\xff\xff", b"\x81\xa1a\xd4\x01x", b"\x81\x80\x01",
     ],
 )  # fmt: skip
 def test_messagepack_that_is_no_event(document: bytes) -> None:
@@ -356,7 +358,7 @@ def test_instants_travel_to_attributes_that_are_timestamps() -> None:
             "t": "1970-01-01T00:00:01.000005Z"
         }
         assert set(decode_payload(payload.header, payload.buffers).refused) == {0, 1}
-    refused = payload_from_dicts([{"t": moments[1], "n": 1 << 70}]).refused[0]
+    refused = payload_from_dicts([{"t": moments[1], "n": object()}]).refused[0]
     assert refused.fields["attribute"] == "n"
 
 

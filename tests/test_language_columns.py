@@ -47,12 +47,12 @@ def test_numpy_texts_are_what_numpy_says(values: list[str], order: str) -> None:
     assert events_of({"t": array[::-2]}) == events_of({"t": array[::-2].tolist()})
 
 
-def test_numpy_texts_of_a_surrogate_refuse_their_event() -> None:
+def test_numpy_texts_read_a_lone_surrogate_as_the_replacement_character() -> None:
     """As rows, so that the other events pass."""
     array = np.array(["a", "\ud800", "b"])
     assert utf8_of_array(array) is None
     values, refused = events_of({"t": array})
-    assert refused == {1} and values == [{"t": ("a",)}, {}, {"t": ("b",)}]
+    assert not refused and values == [{"t": ("a",)}, {"t": ("\ufffd",)}, {"t": ("b",)}]
 
 
 def test_masked_texts_and_empty_columns() -> None:

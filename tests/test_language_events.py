@@ -65,23 +65,12 @@ def test_flattened(event: dict[str, Any], flat: dict[str, Any]) -> None:
         (None, "not an object"),
         ([{"a": 1}], "not an object"),
         ("a", "not an object"),
-        ({"": 1}, "name is empty"),
-        ({"": None}, "name is empty"),
-        ({"a": {"": 1}}, "name is empty"),
         ({1: 1}, "not text"),
-        ({"\ud800": 1}, "not valid Unicode"),
-        ({"a": "x\udfff"}, "not valid Unicode"),
-        ({"a": ["x\udfff"]}, "not valid Unicode"),
         ({"a": float("nan")}, "NaN"),
         ({"a": [float("nan")]}, "NaN"),
-        ({"a": INT64_MAX + 1}, "outside 64 bits"),
-        ({"a": INT64_MIN - 1}, "outside 64 bits"),
         ({"a": b"x"}, "type that JSON does not have"),
         ({"a": datetime.date(2013, 1, 1)}, "RFC 3339"),
         ({"a": {1, 2}}, "type that JSON does not have"),
-        ({"a.b": 1, "a": {"b": 2}}, "two entries"),
-        ({"a": {"b": {"c": 1}, "b.c": 2}}, "two entries"),
-        ({"a": [{"b.c": 1}, {"b": {"c": 2}}]}, "two entries"),
     ],
 )
 def test_refused(event: Any, said: str) -> None:
@@ -157,12 +146,40 @@ def test_a_closed_schema() -> None:
         flatten_event({"x": [1]}, closed)
 
 
+@pytest.mark.parametrize(
+    ("event", "flat"),
+    [
+        ({"": 1, "a": {"": 2}}, {"": (1,), "a.": (2,)}),
+        ({"": {"": None, "a": 1}}, {".a": (1,)}),
+        ({"\ud800": "x\udfff", "a": ["\ud83d\ude00"]}, {"\ufffd": ("x\ufffd",), "a": ("😀",)}),
+        ({"a": [INT64_MAX + 1, INT64_MIN - 1]}, {"a": (INT64_MAX + 1, INT64_MIN - 1)}),
+        ({"a.b": 1, "a": {"b": 2}}, {"a.b": (1, 2)}),
+        ({"a": [{"b.c": 1}, {"b": {"c": 2}}]}, {"a.b.c": (1, 2)}),
+    ],
+)
+def test_odd_fields_are_read(event, flat):
+    assert flatten_event(event) == flat
+
+
+def test_a_declared_float_takes_a_wide_integer_and_a_declared_integer_does_not():
+    schema = Schema((Attribute("f", "float"), Attribute("n", "integer")))
+    assert flatten_event({"f": 10**20 + 1}, schema) == {"f": (10**20 + 1,)}
+    with pytest.raises(EventError, match="domain integer"):
+        flatten_event({"n": 10**20}, schema)
+
+
+def test_too_many_values_names_the_count_and_the_setting():
+    with pytest.raises(EventError, match="values_per_event_max") as caught:
+        flatten_event({"a": [1, 2, 3]}, limits=Limits(values_per_event_max=2))
+    assert (caught.value.seen, caught.value.limit) == (3, 2)
+
+
 def test_a_reader_remembers_names_but_not_refusals() -> None:
     reader = EventReader()
     for _ in range(2):
         assert reader.flatten({"a": 1}) == {"a": (1,)}
         with pytest.raises(EventError):
-            reader.flatten({"": 1})
+            reader.flatten({1: 1})
 
 
 scalars = st.one_of(

@@ -68,8 +68,8 @@ def test_what_stands_for_missing_may_stand_anywhere(missing: Any) -> None:
         assert events_of({"x": column})[:2] == (found, set())
     assert events_of([{"x": "a"}, {"x": missing}])[:2] == (found, set())
     assert events_of([{"x": ["a", missing]}])[:2] == (found[:1], set())
-    refused = payload_of([{"x": missing, "wide": 1 << 70}]).refused[0]
-    assert refused.fields["attribute"] == "wide"
+    refused = payload_of([{"x": missing, "foreign": object()}]).refused[0]
+    assert refused.fields["attribute"] == "foreign"
 
 
 def test_nan_is_missing_but_in_a_column_of_floats() -> None:
@@ -110,4 +110,4 @@ def test_a_whole_dataframe() -> None:
     for value in (pd.NA, EPOCH, pd.NaT):
         with pytest.raises(CallerError, match="looks like one event"):
             events_of({"a": value})
-    assert 0 in payload_of([{"many": [pd.NaT, EPOCH, pd.NA], "wide": 1 << 70}]).refused
+    assert 0 in payload_of([{"many": [pd.NaT, EPOCH, pd.NA], "foreign": object()}]).refused

@@ -72,7 +72,6 @@ def test_canonical_values(domain: str, value: Any, expected: Any) -> None:
         ("float", NAN),
         ("float", False),
         ("float", "1.0"),
-        ("float", -(2**63) - 1),
         ("string", 1),
         ("string", b"x"),
         ("boolean", 1),

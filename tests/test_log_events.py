@@ -248,18 +248,18 @@ def test_each_projection_is_asked_about_once() -> None:
 
 
 def test_bad_lines_are_told_and_cost_themselves_only() -> None:
-    wide = b'{"channel": "p", "n": 36893488147419103232}'
-    lines = [b"{", b"", b" \r", *lines_of({"channel": "p", "n": 6}), wide, b'{"a.b": 1, "a": {"b": 2}}', wide]
+    long = b'{"channel": "p", "n": "%b"}' % (b"x" * (2**20 + 1))
+    lines = [b"{", b"", b" \r", *lines_of({"channel": "p", "n": 6}), long, b'{"a": {"b": 2]}', long]
     found, bad, _, detector = run(RULES, lines)
     assert found == [(4, (2,))]
     assert [each.line for each in bad] == [1, 5, 6, 7]
-    assert "outside 64 bits" in bad[1].error.condition
+    assert "too long" in bad[1].error.condition
     tally = detector.tally
     assert (tally.event_count, tally.blank_count, tally.bad_count) == (1, 2, 4)
 
 
 def test_integers_beyond_64_bits_are_told_apart() -> None:
-    """The fast decoder rounds them, also in the attributes of gates."""
+    """Also in the attributes of gates."""
     rules = [parse_text(f'id = "{number}" AND n = "{number}"') for number in (2**65, 2**65 + 1, 2**65 + 2)]
     events = [{"id": n, "n": m} for n in (2**65, 2**65 + 1, 2**65 + 2) for m in (n, n, 2**65 + 3)]
     found, _, _, _ = run(rules, lines_of(*events), EventForm(Normaliser()))

@@ -71,9 +71,6 @@ def test_normalised(event: dict[str, Any], expected: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("event", "said"),
     [
-        ({"a.b": 1, "a": {"b": 2}}, "have the name"),
-        ({"a": {"b": 2}, "a.b": "x"}, "have the name"),
-        ({"a": {"b.c": 1, "b": {"c": 1}}}, "have the name"),
         ({"a": {1: 2}}, "no text"),
         ({"a": b"x"}, "none that JSON has"),
         ({"a": float("nan")}, "none that JSON has"),
@@ -142,3 +139,7 @@ def test_bad_files(document: str, said: str, tmp_path: Path) -> None:
     path.write_text(document)
     with pytest.raises(ExpressionError, match=said):
         default_logsources().extended(path)
+
+
+def test_colliding_names_are_one_field_with_several_values():
+    assert normalise({"a": {"b": 2}, "a.b": "x"}) == {"a.b": ["2", "x"]}

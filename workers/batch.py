@@ -1,9 +1,8 @@
 """A batch as a worker reads it: scanned or seen as columns at once, decoded by attribute only when asked.
 
 Rows (JSON, MessagePack) become a `FlatBatch`. Columns that need no closer look are used as they come
-(`workers.dense`). Everything else is what `decode_payload` makes of it, and so is every batch under a schema
-with event types. `raw` is for those who want values by attribute (the delta, comparisons of two attributes,
-the tuner's sample).
+(`workers.dense`). Everything else is what `decode_payload` makes of it. `raw` gives values by attribute.
+Of scanned rows it has only the attributes that the scanner wanted.
 """
 
 from __future__ import annotations
@@ -11,9 +10,12 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any
 
+import numpy as np
+
 from pubsub_cluster.language.decode import decode_payload
+from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.events import event_reader
+from pubsub_cluster.language.event_types import checked_batch
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
@@ -21,15 +23,13 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.workers.dense import ColumnReader, DenseColumns
 from pubsub_cluster.workers.flat_batch import (
-    SCANNERS,
-    EntryRoom,
     FlatBatch,
     entries_of_flat,
     raw_of,
     rows_of_flat,
-    scan_rows,
 )
 from pubsub_cluster.workers.names import NameTable
+from pubsub_cluster.workers.scanner import Scanner
 
 
 class EventBatch:
@@ -45,8 +45,8 @@ class EventBatch:
     limits : Limits
     column_reader : ColumnReader, optional
         Of the same schema and limits; kept from batch to batch it knows what headers say.
-    room : EntryRoom, optional
-        Where the entries of rows go; the batch is valid until the next one takes it.
+    scanner : Scanner, optional
+        Over `names`; the batch is valid until it is used again. By default all attributes are read.
 
     Attributes
     ----------
@@ -55,7 +55,15 @@ class EventBatch:
         The entries of rows.
     dense : DenseColumns or None
         Columns to use as they are.
+    fallback_count : int
+        Rows that the scanner left to the plain decoder.
     """
+
+    flat: FlatBatch | None = None
+    dense: DenseColumns | None = None
+    fallback_count = 0
+    _raw: RawBatch | None = None
+    _rows: tuple[I4, I8] | None = None
 
     def __init__(
         self,
@@ -65,21 +73,39 @@ class EventBatch:
         schema: Schema = EMPTY_SCHEMA,
         limits: Limits = DEFAULT_LIMITS,
         column_reader: ColumnReader | None = None,
-        room: EntryRoom | None = None,
+        scanner: Scanner | None = None,
     ) -> None:
         self.event_count: int = header["event_count"]
         self.names = names
-        self.flat: FlatBatch | None = None
-        self.dense: DenseColumns | None = None
-        self._raw: RawBatch | None = None
-        self._rows: tuple[I4, I8] | None = None
         self._decode = (header, buffers, schema, limits)
-        if schema.types is not None:
-            return  # events are checked against their types as they are decoded
-        if header["format"] in SCANNERS:
-            self.flat = scan_rows(header, buffers, event_reader(schema, limits), names, room)
-        elif header["format"] == "columns":
+        if header["format"] in DECODERS:
+            documents, offsets = memoryview(buffers[1]).cast("B"), np.frombuffer(buffers[0], np.int64)
+            self._take((scanner or Scanner(names)).read(documents, offsets, header["format"]))
+        elif (
+            header["format"] == "columns"
+            and schema.types is None
+            and len(header["columns"]) <= limits.event_values_max
+        ):
             self.dense = (column_reader or ColumnReader(schema, limits)).read(header, buffers)
+
+    @classmethod
+    def of_flat(cls, flat: FlatBatch, names: NameTable) -> EventBatch:
+        """Return a batch that is scanned already."""
+        batch = cls.__new__(cls)
+        batch.event_count, batch.names = flat.event_count, names
+        batch._take(flat)
+        return batch
+
+    def _take(self, flat: FlatBatch) -> None:
+        """Keep scanned rows; event types and wide integers are handled by attribute instead."""
+        self.fallback_count = flat.fallback_count
+        types = self.names.schema.types
+        if types is not None:
+            self._raw = checked_batch(raw_of(flat, self.names), types)
+        elif flat.wide:
+            self._raw = raw_of(flat, self.names)
+        else:
+            self.flat = flat
 
     @classmethod
     def of_raw(cls, raw: RawBatch, names: NameTable) -> EventBatch:

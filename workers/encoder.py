@@ -14,7 +14,8 @@ import numpy as np
 
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
-from pubsub_cluster.shm.code_space import I4, I8, U1, CodeSpaces
+from pubsub_cluster.language.values import nearest_float
+from pubsub_cluster.shm.code_space import FIRST_NUMBER_LABEL, I4, I8, U1, CodeSpaces
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.caches import second_level_bytes
@@ -189,6 +190,9 @@ class Encoder:
         at = 0
         for attribute, entries in found:
             end, several = self._encode_attribute(attribute, entries, at, out)
+            if raw.wide:
+                first_number = at + (0 if entries.booleans is None else len(entries.booleans.event))
+                _correct_rounding(out[1][first_number:], raw.wide_rows(self._names[attribute]))
             if several:
                 end = _make_distinct(at, end, out)
             segments.append((attribute, at, end))
@@ -306,6 +310,14 @@ class _NameNumbers:
             attribute[self._numbers] = np.arange(len(self._names), dtype=np.int32)
             self._attribute = frozen(attribute)
         return self._attribute
+
+
+def _correct_rounding(label: I4, wide: Mapping[int, int]) -> None:
+    """Move each wide integer that was rounded onto a constant into the gap beside that constant."""
+    for row, value in wide.items():
+        if (label[row] - FIRST_NUMBER_LABEL) & 1:
+            rounded = nearest_float(value)
+            label[row] += (value > rounded) - (value < rounded)
 
 
 def _make_distinct(first: int, stop: int, out: tuple[I4, I4]) -> int:

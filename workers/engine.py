@@ -11,6 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
@@ -26,12 +27,12 @@ from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.delta import DeltaIndex
 from pubsub_cluster.workers.delta_keyed import KeyedRows, can_be_keyed
 from pubsub_cluster.workers.dense import ColumnReader
-from pubsub_cluster.workers.flat_batch import EntryRoom
 from pubsub_cluster.workers.kernels import delta as delta_kernels
 from pubsub_cluster.workers.kernels._jit import Settled, compile_together
 from pubsub_cluster.workers.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.names import NameTable
 from pubsub_cluster.workers.pairs import too_many_matches
+from pubsub_cluster.workers.scanner import Scanner
 from pubsub_cluster.workers.warm_up import one_event, warm_up_encoder
 
 EMPTY_GENERATION = 0
@@ -71,7 +72,7 @@ class MatchEngine:
     catalogue : CatalogueReader
     schema : Schema
         Of the events that `read` reads. One with event types may be replaced, as `schema`, by an extension of
-        it: such events are decoded without the tables that are made here.
+        it.
     limits : Limits
     """
 
@@ -83,7 +84,8 @@ class MatchEngine:
         self._limits = limits
         self._names = NameTable(schema, limits)
         self._column_reader = ColumnReader(schema, limits)
-        self._room = EntryRoom()
+        self._full_scanner = Scanner(self._names)
+        self._scanners: WeakKeyDictionary[CatalogueReader, Scanner] = WeakKeyDictionary()
         self._generations: dict[int, _Generation] = {}
         self._attach(EMPTY_GENERATION, empty_layout(), 0, None)
 
@@ -147,10 +149,42 @@ class MatchEngine:
         delta = self._generations[generation].delta
         return delta.prepare(counts.rows, (shard_idx, shard_count), version, rows_max)
 
-    def read(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> EventBatch:
-        """Return the events of a checked payload, for `match_batch`; the next call may end its use."""
-        names, reader, room = self._names, self._column_reader, self._room
-        return EventBatch(header, buffers, names, self.schema, self._limits, reader, room)
+    def read(
+        self,
+        header: Mapping[str, Any],
+        buffers: Sequence[Buffer],
+        counts: CatalogueCounts | None = None,
+        catalogue: CatalogueReader | None = None,
+    ) -> EventBatch:
+        """Return the events of a checked payload, for `match_batch`; valid until the next read.
+
+        With the `counts` that the batch will be matched at, attributes that `catalogue` (by default the last
+        one attached) does not name are skipped.
+        """
+        scanner = self._scanner(counts, catalogue or self._catalogue)
+        return EventBatch(
+            header, buffers, scanner.names, self.schema, self._limits, self._column_reader, scanner
+        )
+
+    def read_one(self, document: bytes, batch_format: str, counts: CatalogueCounts) -> EventBatch:
+        """As `read`, for one ``json`` or ``msgpack`` document."""
+        scanner = self._scanner(counts, self._catalogue)
+        return EventBatch.of_flat(scanner.read_one(document, batch_format), scanner.names)
+
+    def _scanner(self, counts: CatalogueCounts | None, catalogue: CatalogueReader) -> Scanner:
+        if self._names.schema is not self.schema:
+            self._names = NameTable(self.schema, self._limits)
+            self._full_scanner = Scanner(self._names)
+            self._scanners.clear()
+        if counts is None:
+            return self._full_scanner
+        scanner = self._scanners.get(catalogue)
+        if scanner is None:
+            scanner = self._scanners[catalogue] = Scanner(
+                NameTable(self.schema, self._limits), wants_all=False
+            )
+        scanner.follow(catalogue, counts)
+        return scanner
 
     def match(
         self,

@@ -204,11 +204,13 @@ class WorkerLoop:
         started_us = now_us()
         try:
             header, buffers = self._slab.read(task.chunk_idx)
-            batch = self._engine.read(header, buffers)
-            refused = batch.refused
-            decoded_us = now_us()
             counts = CatalogueCounts(*task.counts)
             catalogue = self._catalogues.of(task.generation)
+            batch = self._engine.read(header, buffers, counts, catalogue.reader)
+            if batch.fallback_count and self._setup.shard_idx == 0:  # every shard reads the same events
+                self._counters.add("fallback_events", batch.fallback_count)
+            refused = batch.refused
+            decoded_us = now_us()
             self._swap.saw(catalogue.name, counts, task.version)
             result = self._engine.match_batch(
                 batch,

@@ -105,6 +105,7 @@ class MatcherEngine(MatchEngine):
         def read() -> None:
             for payload in one_event_payloads():
                 assert self.read(payload.header, payload.buffers).raw.attributes
+            self._names.numbers_of(["a"])
 
         compile_together({f"matcher-{self._name}": self._match_sample, "read": read})
 

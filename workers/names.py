@@ -1,7 +1,7 @@
-"""The names of one worker: a table that the scanners read and extend, and its numbers for everyone else.
+"""Numbers for attribute names: the trie that the scanner walks (`kernels.names`).
 
-Numbers are stable until `epoch` changes, which happens between batches only, when publishers have made the
-table large: then it starts anew and whoever holds numbers asks again.
+Numbers are stable until `epoch` changes. That happens between batches, once too many names have been learned
+from events; holders of numbers then ask again.
 """
 
 from __future__ import annotations
@@ -14,110 +14,114 @@ import numpy as np
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.shm.code_space import I4
-from pubsub_cluster.shm.layout import frozen
+from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.workers.kernels import names as kernels
+from pubsub_cluster.workers.kernels import tokens
+from pubsub_cluster.workers.kernels.scan import FORBIDDEN, PADDING_BYTES, STRINGS, UNIQUE, WANTED
 
 LEARNED_NAMES_MAX = 65_536
-_NAMES_MIN = 1_024
+_NODES_MIN = 1_024
 _HEAP_BYTES_MIN = 1 << 15
-_SEED = np.uint64(int.from_bytes(os.urandom(8), "little"))
+_SEED = 1 + int.from_bytes(os.urandom(7), "little")
 
-_ACCEPTS = {
-    DomainKind.INTEGER: kernels.ACCEPTS_INTEGER | kernels.ACCEPTS_WHOLE_FLOAT,
-    DomainKind.FLOAT: kernels.ACCEPTS_INTEGER | kernels.ACCEPTS_FLOAT,
-    DomainKind.STRING: kernels.ACCEPTS_TEXT,
-    DomainKind.BOOLEAN: kernels.ACCEPTS_BOOLEAN,
-    DomainKind.TIMESTAMP: kernels.ACCEPTS_INTEGER,  # its texts are read the long way
+# Token types that are canonical as they are; other values are converted or refused in Python.
+_CANONICAL = {
+    DomainKind.INTEGER: tokens.INTEGER,
+    DomainKind.FLOAT: tokens.INTEGER | tokens.DOUBLE,
+    DomainKind.STRING: STRINGS,
+    DomainKind.BOOLEAN: tokens.BOOLEAN,
+    DomainKind.TIMESTAMP: tokens.INTEGER,
 }
-_ACCEPTS_ALL = (
-    kernels.ACCEPTS_BOOLEAN | kernels.ACCEPTS_INTEGER | kernels.ACCEPTS_FLOAT | kernels.ACCEPTS_TEXT
-)
+_UNDECLARED = tokens.BOOLEAN | tokens.INTEGER | tokens.DOUBLE | STRINGS
 
 
 class NameTable:
-    """Numbers of attribute names, and what values each name takes without a closer look.
-
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    """
+    """The trie of names under one schema. Declared attributes are always wanted: they must be checked."""
 
     def __init__(self, schema: Schema, limits: Limits) -> None:
+        self.schema = schema
+        self.limits = limits
         self.epoch = 0
-        self.rules = kernels.ScanRules(
-            np.int64(limits.name_size_bytes_max),
-            np.int64(limits.string_size_bytes_max),
-            np.int64(limits.attributes_per_event_max),
-            np.uint8(0 if schema.closed else _ACCEPTS_ALL),
-            _SEED,
-        )
-        self._schema = schema
-        self.arrays = self._empty()
+        self._default_flags = FORBIDDEN if schema.closed else _UNDECLARED
+        self._flags = {
+            each.name: WANTED | _CANONICAL.get(each.domain, 0) | (UNIQUE if each.unique else 0)
+            for each in schema.attributes
+        }
+        self._reset()
 
     @property
     def count(self) -> int:
-        """Names known so far."""
-        return int(self.arrays.state[kernels.NAME_COUNT])
+        """All numbers are below this."""
+        return self._state[kernels.NODE_COUNT]
+
+    def want(self, names: Sequence[str], flags: int | None = None) -> None:
+        """Make the scanner emit these attributes, or give them other `flags`; known ones keep theirs."""
+        new = [name for name in names if name not in self._flags]
+        self._flags.update(dict.fromkeys(new, WANTED | self._default_flags if flags is None else flags))
+        self._write_flags(new)
 
     def numbers_of(self, names: Sequence[str]) -> I4:
-        """Return the numbers of names, int32, learned if they are new."""
+        """Return the numbers of names, adding those that are new."""
         offsets, data = encode_texts(names)
-        number = np.empty(len(names), np.int32)
-        while self._is_tight(len(names), len(data)):
+        while True:
+            numbers = np.full(len(names), kernels.ROOT, np.int32)
+            self._insert(numbers, data, offsets)
+            if kernels.TRIE_FULL not in numbers:
+                return numbers
             self.grow()
-        kernels.number_names(self.arrays, np.frombuffer(data, np.uint8), frozen(offsets), self.rules, number)
-        return number
 
-    def names(self) -> list[str]:
-        """Return all names, by number."""
-        count, used = self.count, int(self.arrays.state[kernels.HEAP_USED])
-        data = self.arrays.heap[:used].tobytes()
-        stops = self.arrays.stop[:count].tolist()
-        return [data[first:stop].decode() for first, stop in zip([0, *stops], stops, strict=False)]
+    def name_of(self, number: int) -> str:
+        """Return the name that has a number."""
+        name = self._names.get(number)
+        if name is None:
+            segments, at = [], number
+            while at != kernels.ROOT:
+                node = self.trie.node[at].tolist()
+                segments.append(self.trie.heap[node[kernels.START] :][: node[kernels.SIZE]].tobytes())
+                at = node[kernels.PARENT]
+            name = self._names[number] = b".".join(reversed(segments)).decode()
+        return name
 
-    def begin_batch(self) -> None:
-        """Forget all names when there are too many; the one place where numbers change."""
-        if self.count > LEARNED_NAMES_MAX:
-            self.arrays = self._empty()
+    def trim(self) -> None:
+        """Forget the names learned from events if there are too many; the one place where numbers change."""
+        if self.count > self._wanted_nodes + LEARNED_NAMES_MAX:
+            self._reset()
             self.epoch += 1
 
     def grow(self) -> None:
-        """Double the table; numbers stay."""
-        old, count = self.arrays, self.count
-        self.arrays = empty_arrays(2 * len(old.word), 2 * len(old.heap))
-        stamp, accepts = old.stamp.copy(), old.accepts.copy()
-        offsets = np.concatenate((np.zeros(1, np.int64), old.stop[:count]))
-        heap = old.heap[: offsets[-1]].copy()
-        kernels.number_names(
-            self.arrays, frozen(heap), frozen(offsets), self.rules, np.empty(count, np.int32)
-        )
-        self.arrays.state[kernels.STAMP] = old.state[kernels.STAMP]
-        self.arrays.stamp[:count], self.arrays.accepts[:count] = stamp[:count], accepts[:count]
+        """Double the capacity; numbers stay the same."""
+        old = self.trie
+        nodes, used = old.node[: self.count], old.state[kernels.HEAP_USED]
+        self._allocate(2 * len(old.node), 2 * len(old.heap))
+        offsets = np.append(nodes[:, kernels.START], used)
+        self._insert(nodes[:, kernels.PARENT].astype(np.int32), old.heap[:used].tobytes(), offsets)
+        self.trie.node[: len(nodes), kernels.FLAGS] = nodes[:, kernels.FLAGS]
 
-    def _is_tight(self, count: int, size_bytes: int) -> bool:
-        used = int(self.arrays.state[kernels.HEAP_USED])
-        return self.count + count > len(self.arrays.word) or used + size_bytes > len(self.arrays.heap)
+    def _reset(self) -> None:
+        self._allocate(_NODES_MIN, _HEAP_BYTES_MIN)
+        self._names: dict[int, str] = {}
+        self._wanted_nodes = 0
+        self._write_flags(list(self._flags))
 
-    def _empty(self) -> kernels.NameArrays:
-        self.arrays = empty_arrays(_NAMES_MIN, _HEAP_BYTES_MIN)
-        declared = self._schema.attributes
-        numbers = self.numbers_of([attribute.name for attribute in declared])
-        for number, attribute in zip(numbers.tolist(), declared, strict=True):
-            self.arrays.accepts[number] = _ACCEPTS.get(attribute.domain, 0)
-        return self.arrays
+    def _allocate(self, node_count: int, heap_size: int) -> None:
+        self.trie = empty_trie(node_count, heap_size, self._default_flags)
+        self._state = self.trie.state.data  # reads faster than the array
+
+    def _write_flags(self, names: list[str]) -> None:
+        before = self.count
+        numbers = self.numbers_of(names)
+        self.trie.node[numbers, kernels.FLAGS] = [self._flags[name] for name in names]
+        self._wanted_nodes += self.count - before
+
+    def _insert(self, nodes: I4, paths: bytes, offsets: I8) -> None:
+        if len(nodes):
+            padded = np.frombuffer(bytearray(paths + bytes(PADDING_BYTES)), np.uint8)
+            kernels.follow_paths(self.trie, padded, offsets, True, nodes)
 
 
-def empty_arrays(name_count: int, heap_size: int) -> kernels.NameArrays:
-    """Return a table with room for so many names and bytes."""
-    return kernels.NameArrays(
-        slot=np.full(4 * name_count, -1, np.int32),
-        word=np.empty(name_count, np.uint64),
-        start=np.empty(name_count, np.int64),
-        stop=np.empty(name_count, np.int64),
-        heap=np.empty(heap_size, np.uint8),
-        accepts=np.empty(name_count, np.uint8),
-        stamp=np.empty(name_count, np.int64),
-        state=np.zeros(3, np.int64),
-    )
+def empty_trie(node_count: int, heap_size: int, default_flags: int = 0) -> kernels.Trie:
+    """Return a trie with capacity for `node_count` nodes, a power of two."""
+    state = np.zeros(kernels.DEFAULT_FLAGS + 1, np.int64)
+    state[kernels.SEED], state[kernels.DEFAULT_FLAGS] = _SEED, default_flags
+    node = np.zeros((node_count, kernels.NODE_COLUMNS), np.int64)
+    return kernels.Trie(np.full(4 * node_count, -1, np.int32), node, np.empty(heap_size, np.uint8), state)

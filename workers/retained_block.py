@@ -91,7 +91,11 @@ def _hits(column: Column, predicate: Predicate, event_count: int, among: I8 | No
         if event is None and among is not None:
             whole, part = whole[among], None if part is None else part[among]
         yield _spread(event, _number_hits(predicate, whole, part), event_count, among)
-    for kind, coded in ((ValueKind.TEXT, column.texts), (ValueKind.BOOLEAN, column.booleans)):
+    for kind, coded in (
+        (ValueKind.TEXT, column.texts),
+        (ValueKind.BOOLEAN, column.booleans),
+        (ValueKind.NUMBER, column.wide),
+    ):
         if coded is None:
             continue
         test = _value_test(predicate, kind)
@@ -119,7 +123,7 @@ def _code_hits(test: Callable[[Any], bool], code: I4, distinct: list[Any]) -> Ma
 
 
 def _value_test(predicate: Predicate, kind: ValueKind) -> Callable[[Any], bool] | None:
-    """Return the test of a text (as bytes) or a boolean; None where no value of that kind can pass."""
+    """Return the test of a text (as bytes), a boolean or a wide integer; None where none can pass."""
     if predicate.kind is PredicateKind.EXISTS:
         return lambda value: True
     if predicate.kind is PredicateKind.TEXT:
@@ -235,7 +239,7 @@ def _values(column: Column, events: I8) -> dict[int, tuple[Any, ...]]:
                 else map(number_of_key, whole[rows].tolist(), part[rows].tolist())
             ),
         )
-    for coded in (column.texts, column.booleans):
+    for coded in (column.texts, column.booleans, column.wide):
         if coded is not None:
             shown = [each.decode() if isinstance(each, bytes) else each for each in coded.distinct]
             code = coded.code

@@ -39,7 +39,7 @@ class Numbers(NamedTuple):
 
 
 class Coded(NamedTuple):
-    """Texts or booleans of one attribute, by event.
+    """Texts, booleans or wide integers of one attribute, by event.
 
     Attributes
     ----------
@@ -47,7 +47,7 @@ class Coded(NamedTuple):
         As of `Numbers`.
     code : int32[k]
         Number of the value in `distinct`.
-    distinct : list of bytes or bool
+    distinct : list of bytes, bool or int
     """
 
     event: I4 | None
@@ -61,6 +61,7 @@ class Column(NamedTuple):
     numbers: Numbers | None = None
     texts: Coded | None = None
     booleans: Coded | None = None
+    wide: Coded | None = None  # integers beyond 64 bits, which have no exact key
 
 
 class Block(NamedTuple):
@@ -79,10 +80,18 @@ def block_of(raw: RawBatch) -> Block:
     """Return a batch as a block; its refused events are there and have no values."""
     columns: dict[str, Column] = {}
     for name, (numbers, texts, booleans) in raw.attributes.items():
+        wide = None
+        if numbers is not None and (exact := raw.wide_rows(name)):
+            rows = sorted(exact)
+            wide = Coded(
+                numbers.event[rows], np.arange(len(rows), dtype=np.int32), [exact[row] for row in rows]
+            )
+            numbers = NumberEntries._make(np.delete(column, rows) for column in numbers)
         columns[name] = Column(
             None if numbers is None else _numbers(numbers, raw.event_count),
             None if texts is None else _texts(texts, raw.event_count),
             None if booleans is None else _booleans(booleans, raw.event_count),
+            wide,
         )
     return Block(raw.event_count, columns)
 
@@ -103,10 +112,12 @@ def joined(blocks: Sequence[Block]) -> Block:
         numbers = [(at, count, one.numbers) for at, count, one in found if one.numbers is not None]
         texts = [(at, count, one.texts) for at, count, one in found if one.texts is not None]
         booleans = [(at, count, one.booleans) for at, count, one in found if one.booleans is not None]
+        wide = [(at, count, one.wide) for at, count, one in found if one.wide is not None]
         columns[name] = Column(
             _joined_numbers(numbers, event_count) if numbers else None,
             _joined_codes(texts, event_count) if texts else None,
             _joined_codes(booleans, event_count) if booleans else None,
+            _joined_codes(wide, event_count) if wide else None,
         )
     return Block(event_count, columns)
 
@@ -126,6 +137,7 @@ def selected(block: Block, kept: Mask) -> Block:
             numbers,
             _kept_codes(column.texts, kept, number, event_count),
             _kept_codes(column.booleans, kept, number, event_count),
+            _kept_codes(column.wide, kept, number, event_count),
         )
     return Block(event_count, {name: column for name, column in columns.items() if any(column)})
 
@@ -216,7 +228,7 @@ def _size_bytes(column: Column) -> int:
     size_bytes = 0
     if column.numbers is not None:
         size_bytes += sum(array.nbytes for array in column.numbers if array is not None)
-    for coded in (column.texts, column.booleans):
+    for coded in (column.texts, column.booleans, column.wide):
         if coded is not None:
             size_bytes += coded.code.nbytes + (0 if coded.event is None else coded.event.nbytes)
             size_bytes += sum(map(len, coded.distinct)) if coded is column.texts else 0

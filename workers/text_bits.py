@@ -18,7 +18,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
-from pubsub_cluster.language.values import fold
+from pubsub_cluster.language.values import fold, number_of_key
 from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
@@ -45,6 +45,7 @@ class TextBits:
         self._comparisons: list[tuple[int, Predicate]] = []
         for bit, predicate in enumerate(predicates):
             (self._comparisons if predicate.kind == PredicateKind.COMPARE else texts).append((bit, predicate))
+        self._compared = {str(name) for _, each in self._comparisons for name in (each.attribute, each.other)}
         self._search = TextSearch(texts) if texts else None
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
@@ -64,9 +65,8 @@ class TextBits:
             for name, entries in raw.attributes.items():
                 if entries.texts is not None and (names is None or name in names):
                     parts.append(self._search.find(_rows_of(entries.texts, self._search.group_of(name))))
-        return self._arranged(
-            raw.event_count, parts, lambda name: raw.attributes.get(name, AttributeEntries())
-        )
+        attributes = _ranked_exactly(raw, self._compared) if raw.wide else raw.attributes
+        return self._arranged(raw.event_count, parts, lambda name: attributes.get(name, AttributeEntries()))
 
     def evaluate_batch(self, batch: EventBatch) -> tuple[I8, I4]:
         """As `evaluate`; values by attribute are asked for only when attributes are compared."""
@@ -96,6 +96,24 @@ class TextBits:
         kept = _arrange_bits(pairs, self._seen, self._stamp, bit_start, bits)
         self._stamp += event_count
         return bit_start, bits[:kept]
+
+
+def _ranked_exactly(raw: RawBatch, names: set[str]) -> dict[str, AttributeEntries]:
+    """Replace the numbers of some attributes by their ranks, since keys round wide integers."""
+    exact = []
+    for name in names & raw.attributes.keys():
+        if (numbers := raw.attributes[name].numbers) is not None:
+            values = list(map(number_of_key, numbers.whole.tolist(), numbers.part.tolist()))
+            for row, value in raw.wide_rows(name).items():
+                values[row] = value
+            exact.append((name, numbers, values))
+    rank = {value: at for at, value in enumerate(sorted({one for _, _, values in exact for one in values}))}
+    attributes = dict(raw.attributes)
+    for name, numbers, values in exact:
+        whole = np.array([rank[value] for value in values], np.int64)
+        ranks = numbers._replace(whole=whole, part=np.zeros(len(whole)))
+        attributes[name] = attributes[name]._replace(numbers=ranks)
+    return attributes
 
 
 def _rows_of(texts: TextEntries, group: int) -> TextRows:

@@ -203,7 +203,7 @@ def test_what_is_no_batch_is_refused_here(cluster: FakeCluster, client: Client) 
 def test_an_event_that_cannot_be_encoded_is_refused_with_its_index(
     cluster: FakeCluster, client: Client
 ) -> None:
-    matches = client.publish([{"x": 1}, {"x": object()}, {"x": 2**64}])
+    matches = client.publish([{"x": 1}, {"x": object()}, {"x": 1j}])
     assert set(matches.refused) == {1, 2}
 
 

@@ -17,8 +17,8 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.entries import KIND_BOOLEAN, KIND_NUMBER
 from pubsub_cluster.workers.kernels.lookup import number_label, text_label
 
-# Gaps of Shell's sort (Ciura): an event has few entries, but a hostile one has thousands.
-_GAPS = (1750, 701, 301, 132, 57, 23, 10, 4, 1)
+# Gaps of Shell's sort (Ciura, extended): most events have few entries, but arrays may have a million.
+_GAPS = (227011, 44842, 8858, 1750, 701, 301, 132, 57, 23, 10, 4, 1)
 
 
 @kernel

@@ -1,8 +1,4 @@
-"""Entries: what the scanners of rows write, one per value, in the order of the events.
-
-An event that a scanner does not take whole (nesting, lists, repeated names, escapes, numbers or names that
-need care, whatever is malformed) is *special*: it leaves no entries, and is read the long way, exactly.
-"""
+"""Entries: what the scanner writes, one per value, in the order of the events."""
 
 from __future__ import annotations
 
@@ -14,11 +10,11 @@ from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.workers.kernels._jit import leaf
 
 KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT = 0, 1, 2
-KIND_NULL, KIND_SPECIAL = -1, -2
-"""Between scanners only: no value, and a value that sends the event the long way."""
+KIND_UNCONVERTED = 3
+"""A token, ``data[whole:stop]``, that Python has yet to convert."""
 
-SPECIAL = -1
-"""What `event_first` says of an event that must be read the long way."""
+FALLBACK = -1
+"""In `event_first`: the event is left to the plain decoder."""
 
 _TWO_63 = 2.0**63
 
@@ -34,19 +30,8 @@ class Entries(NamedTuple):
     whole: Any  # int64[m]
     part: Any  # float64[m], numbers only
     stop: Any  # int64[m], texts only
-    event_first: Any  # int64[n], or SPECIAL
+    event_first: Any  # int64[n], or FALLBACK
     event_stop: Any  # int64[n]
-
-
-@leaf
-def put(entries: Any, at: Any, name: Any, value: Any) -> None:
-    """Write an entry whose `value` is (kind, whole, part, stop)."""
-    kind, whole, part, stop = value
-    entries.name[at] = name
-    entries.kind[at] = kind
-    entries.whole[at] = whole
-    entries.part[at] = part
-    entries.stop[at] = stop
 
 
 @leaf

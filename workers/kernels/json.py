@@ -1,8 +1,7 @@
-"""Flat JSON objects to entries, without a Python object: one pass over the bytes of each event.
+"""The JSON tokenizer (RFC 8259) of `kernels.scan`.
 
-The scanner takes RFC 8259 to the letter and only a part of it: strings without escapes, integers of 64 bits,
-decimals of up to 19 digits, true, false and null, each name once. Everything else makes the event special
-(`workers.kernels.entries`), so that what is rare is decided in one place, by `language.decode`.
+The document must be followed by a zero byte and one block of padding. No token accepts a zero byte, so
+nothing here compares positions with the document's end.
 """
 
 from __future__ import annotations
@@ -11,261 +10,178 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
+from pubsub_cluster.shm.code_space import U1
+from pubsub_cluster.workers.kernels import text, tokens
+from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.decimal import nearest_double
-from pubsub_cluster.workers.kernels.entries import (
-    KIND_BOOLEAN,
-    KIND_NULL,
-    KIND_NUMBER,
-    KIND_SPECIAL,
-    KIND_TEXT,
-    SPECIAL,
-    key_of_double,
-    put,
-)
-from pubsub_cluster.workers.kernels.names import (
-    ACCEPTS_BOOLEAN,
-    ACCEPTS_FLOAT,
-    ACCEPTS_INTEGER,
-    ACCEPTS_TEXT,
-    ACCEPTS_WHOLE_FLOAT,
-    STAMP,
-    TABLE_FULL,
-    name_number,
-)
-from pubsub_cluster.workers.kernels.text import INVALID, load_word, trailing_zeros, utf8_class
+from pubsub_cluster.workers.kernels.simd import BLOCK_BYTES, first_string_special
+from pubsub_cluster.workers.kernels.tables import Index
+from pubsub_cluster.workers.kernels.tokens import Token
 
-_NONE, _INTEGER, _DOUBLE = 0, 1, 2
-_FULL = -2
-_DIGITS_MAX = 19
-_EXPONENT_DIGITS_MAX = 4
+QUOTE, COMMA, COLON, OPEN_OBJECT, CLOSE_OBJECT, OPEN_ARRAY, CLOSE_ARRAY = b'",:{}[]'
+_BACKSLASH, _MINUS, _PLUS, _POINT, _ZERO, _E, _U = b"\\-+.0eu"
+_TRUE, _FALSE, _NULL = (int.from_bytes(word, "little") for word in (b"true", b"false", b"null"))
+_LOWER_CASE = 32
+_DIGITS_FULL = np.uint64(10**18)  # 19 digits: one more might not fit 64 bits
 _INTEGER_MAX = np.uint64(2**63 - 1)
+_MAGNITUDE_MAX = 308  # every number below 10**308 is finite
+_POWER_MAX = 9_999
 
-_QUOTE, _BACKSLASH, _COMMA, _COLON, _MINUS, _PLUS, _POINT, _ZERO, _NINE = 34, 92, 44, 58, 45, 43, 46, 48, 57
-_TRUE, _FALSE, _NULL = tuple(b"true"), tuple(b"false"), tuple(b"null")
-_OPEN, _CLOSE, _SPACE, _E, _UPPER_E = 123, 125, 32, 101, 69
 
-_ONES = np.uint64(0x0101010101010101)
-_HIGHS = np.uint64(0x8080808080808080)
-_QUOTES = np.uint64(0x2222222222222222)
-_BACKSLASHES = np.uint64(0x5C5C5C5C5C5C5C5C)
-_SPACES = np.uint64(0x2020202020202020)
+def _table(keys: bytes, values: Any) -> Any:
+    table = np.full(256, -1, np.int8)
+    table[list(keys)] = list(values)
+    return table
+
+
+_SPACE = _table(b" \t\r\n", [1] * 4)
+_DIGIT = _table(b"0123456789", range(10))
+_HEX = _table(b"0123456789abcdefABCDEF", [*range(16), *range(10, 16)])
+_ESCAPE = _table(b'"\\/bfnrt', b'"\\/\b\f\n\r\t')
 
 
 @leaf
-def skip_space(data: Any, at: Any, stop: Any) -> Any:
-    """Return the first position from `at` on that holds no white space."""
-    while at < stop and (data[at] == _SPACE or data[at] == 10 or data[at] == 13 or data[at] == 9):
+def skip_space(data: U1, at: Any) -> Any:
+    """Return the first position from `at` on that is not white space."""
+    while _SPACE[data[Index(at)]] > 0:
         at += 1
     return at
 
 
+@routine
+def _code_unit(data: U1, at: Any) -> Any:
+    """Return the value of the four-digit escape at `at`; negative if there is none."""
+    if data[at] != _BACKSLASH or data[at + 1] != _U:
+        return -1
+    unit = np.int64(0)
+    for step in range(2, 6):
+        unit = (unit << 4) | _HEX[data[at + step]]
+    return unit
+
+
 @leaf
-def string_end(data: Any, at: Any, stop: Any) -> Any:
-    """Return where the closing quote of a string stands and whether all bytes are ASCII; -1: not plain."""
-    high = np.uint64(0)
-    while at + 8 <= stop:
-        word = load_word(data, at)
-        quote = word ^ _QUOTES
-        slash = word ^ _BACKSLASHES
-        # Exact up to and including the first byte that is marked; beyond it borrows may mark more.
-        mark = ((quote - _ONES) & ~quote) | ((slash - _ONES) & ~slash) | ((word - _SPACES) & ~word)
-        mark &= _HIGHS
-        if mark == 0:
-            high |= word
-            at += 8
+def read_string(data: U1, start: Any) -> Token:
+    """Validate the string whose opening quote is just before `start`."""
+    token, at = tokens.STRING, start
+    while True:
+        step = first_string_special(data, at)
+        if step == BLOCK_BYTES:
+            at += BLOCK_BYTES
             continue
-        bits = trailing_zeros(mark) - 7
-        at += bits >> 3
-        if data[at] != _QUOTE:
-            return np.int64(-1), False
-        high |= word & ((np.uint64(1) << np.uint64(bits)) - np.uint64(1))
-        return np.int64(at), (high & _HIGHS) == 0
-    while at < stop:
-        byte = data[at]
-        if byte == _QUOTE:
-            return np.int64(at), (high & _HIGHS) == 0
-        if byte == _BACKSLASH or byte < _SPACE:
-            break
-        high |= np.uint64(byte)
-        at += 1
-    return np.int64(-1), False
-
-
-@leaf
-def scan_number(data: Any, at: Any, stop: Any) -> Any:
-    """Read a number; return (position after it, kind, integer, double), kind _NONE for the long way."""
-    failed = (np.int64(at), _NONE, np.int64(0), 0.0)
-    negative = data[at] == _MINUS
-    if negative:
-        at += 1
-    first = at
-    digits = np.uint64(0)
-    while at < stop and _ZERO <= data[at] <= _NINE:
-        digits = digits * np.uint64(10) + np.uint64(data[at] - _ZERO)
-        at += 1
-    count = at - first
-    if count == 0 or count > _DIGITS_MAX or (data[first] == _ZERO and count > 1):
-        return failed
-    if at == stop or not (data[at] == _POINT or data[at] == _E or data[at] == _UPPER_E):
-        if digits > _INTEGER_MAX:
-            return failed
-        whole = np.int64(digits)
-        return np.int64(at), _INTEGER, -whole if negative else whole, 0.0
-    exponent = np.int64(0)
-    if data[at] == _POINT:
-        at += 1
-        point = at
-        while at < stop and _ZERO <= data[at] <= _NINE:
-            digits = digits * np.uint64(10) + np.uint64(data[at] - _ZERO)
-            at += 1
-        if at == point:
-            return failed
-        exponent -= at - point
-        if count + at - point > _DIGITS_MAX:
-            while first < at and (data[first] == _ZERO or data[first] == _POINT):
-                first += 1
-            if at - first > _DIGITS_MAX + (1 if first < point else 0):
-                return failed
-    if at < stop and (data[at] == _E or data[at] == _UPPER_E):
-        at += 1
-        down = at < stop and data[at] == _MINUS
-        if at < stop and (data[at] == _MINUS or data[at] == _PLUS):
-            at += 1
-        point = at
-        power = np.int64(0)
-        while at < stop and _ZERO <= data[at] <= _NINE:
-            if at - point >= _EXPONENT_DIGITS_MAX:
-                return failed
-            power = power * 10 + np.int64(data[at] - _ZERO)
-            at += 1
-        if at == point:
-            return failed
-        exponent += -power if down else power
-    value = nearest_double(digits, exponent)
-    if value != value:
-        return failed
-    return np.int64(at), _DOUBLE, np.int64(0), -value if negative else value
-
-
-@leaf
-def word_starts(data: Any, at: Any, stop: Any, word: Any) -> Any:
-    """Say whether the bytes of `word` stand at `at`."""
-    if at + len(word) > stop:
-        return False
-    same = True
-    for step in range(len(word)):
-        same &= data[at + step] == word[step]
-    return same
+        at += step
+        byte = data[Index(at)]
+        if byte == QUOTE:
+            return token, at + 1, start, 0.0
+        if byte == _BACKSLASH:
+            token = tokens.ESCAPED_STRING
+            if _ESCAPE[data[at + 1]] < 0 and _code_unit(data, at) < 0:
+                break
+            at += 2
+        else:
+            run = at
+            while data[Index(at)] >= 0x80:
+                at += 1
+            if text.utf8_class(data, run, at) != text.MULTIBYTE:
+                break
+    return tokens.INVALID, at, start, 0.0
 
 
 @routine
-def scan_value(data: Any, at: Any, stop: Any, accepts: Any, text_size_max: Any) -> Any:
-    """Read the value at `at`; return the position after it and what `entries.put` writes."""
-    zero = np.int64(0)
-    failed = np.int64(-1), (np.int8(KIND_SPECIAL), zero, 0.0, zero)
-    byte = data[at]
-    if byte == _QUOTE:
-        end, is_ascii = string_end(data, at + 1, stop)
-        if end < 0 or accepts & ACCEPTS_TEXT == 0 or end - at - 1 > text_size_max:
-            return failed
-        if not is_ascii and utf8_class(data, at + 1, end) == INVALID:
-            return failed
-        return end + 1, (np.int8(KIND_TEXT), at + 1, 0.0, end)
-    if byte == _MINUS or _ZERO <= byte <= _NINE:
-        end, kind, whole, value = scan_number(data, at, stop)
-        if kind == _INTEGER and accepts & ACCEPTS_INTEGER:
-            return end, (np.int8(KIND_NUMBER), whole, 0.0, zero)
-        if kind == _DOUBLE and accepts & (ACCEPTS_FLOAT | ACCEPTS_WHOLE_FLOAT):
-            whole, part = key_of_double(value)
-            if part == 0.0 or accepts & ACCEPTS_FLOAT:
-                return end, (np.int8(KIND_NUMBER), whole, part, zero)
-        return failed
-    if word_starts(data, at, stop, _TRUE) and accepts & ACCEPTS_BOOLEAN:
-        return at + 4, (np.int8(KIND_BOOLEAN), zero + 1, 0.0, zero)
-    if word_starts(data, at, stop, _FALSE) and accepts & ACCEPTS_BOOLEAN:
-        return at + 5, (np.int8(KIND_BOOLEAN), zero, 0.0, zero)
-    if word_starts(data, at, stop, _NULL) and accepts:
-        return at + 4, (np.int8(KIND_NULL), zero, 0.0, zero)
-    return failed
+def unescape(data: U1, at: Any, stop: Any) -> Any:
+    """Decode a validated string in place, which never makes it longer; return its new end."""
+    to = at
+    while at < stop:
+        byte = data[Index(at)]
+        if byte != _BACKSLASH:
+            data[Index(to)] = byte
+            at, to = at + 1, to + 1
+        elif data[at + 1] != _U:
+            data[to] = _ESCAPE[data[at + 1]]
+            at, to = at + 2, to + 1
+        else:
+            point = _code_unit(data, at)
+            at += 6
+            if 0xD800 <= point < 0xE000:
+                low = _code_unit(data, at)
+                if point < 0xDC00 <= low < 0xE000:
+                    point = 0x10000 + ((point - 0xD800) << 10) + (low - 0xDC00)
+                    at += 6
+                else:
+                    point = 0xFFFD
+            more = int(point >= 0x80) + int(point >= 0x800) + int(point >= 0x10000)
+            for step in range(more, 0, -1):
+                data[to + step] = 0x80 | (point & 0x3F)
+                point >>= 6
+            data[to] = point | (0, 0xC0, 0xE0, 0xF0)[more]
+            to += more + 1
+    return to
 
 
 @leaf
-def scan_object(data: Any, at: Any, stop: Any, row: Any, context: Any) -> Any:
-    """Read one event into the entries from `row` on; return the row after its last, SPECIAL or _FULL."""
-    names, rules, entries = context
-    stamp = names.state[STAMP] + 1
-    names.state[STAMP] = stamp
-    row_stop = min(np.int64(entries.name.shape[0]), row + rules.entries_max)
-    at = skip_space(data, at, stop)
-    if at >= stop or data[at] != _OPEN:
-        return np.int64(SPECIAL)
-    at = skip_space(data, at + 1, stop)
-    if at < stop and data[at] == _CLOSE:
-        return row if skip_space(data, at + 1, stop) == stop else np.int64(SPECIAL)
-    while at < stop and data[at] == _QUOTE:
-        end, _ = string_end(data, at + 1, stop)
-        if end < 0:
-            break
-        name = name_number(names, data, at + 1, end, rules)
-        if name < 0 or names.stamp[name] == stamp:
-            return np.int64(_FULL) if name == TABLE_FULL else np.int64(SPECIAL)
-        names.stamp[name] = stamp
-        at = skip_space(data, end + 1, stop)
-        if at >= stop or data[at] != _COLON:
-            break
-        at = skip_space(data, at + 1, stop)
-        if at >= stop:
-            break
-        if row >= row_stop:
-            return np.int64(_FULL) if row == entries.name.shape[0] else np.int64(SPECIAL)
-        at, value = scan_value(data, at, stop, names.accepts[name], rules.text_size_max)
-        if at < 0:
-            break
-        if value[0] != KIND_NULL:
-            put(entries, row, name, value)
-            row += 1
-        at = skip_space(data, at, stop)
-        if at >= stop:
-            break
-        if data[at] == _CLOSE:
-            return row if skip_space(data, at + 1, stop) == stop else np.int64(SPECIAL)
-        if data[at] != _COMMA:
-            break
-        at = skip_space(data, at + 1, stop)
-    return np.int64(SPECIAL)
+def _read_digits(data: U1, at: Any, digits: Any) -> tuple[Any, Any, int]:
+    """Append a run of digits to `digits`; return its end, the new value and how many did not fit."""
+    dropped = 0
+    while _DIGIT[data[Index(at)]] >= 0:
+        if digits < _DIGITS_FULL:
+            digits = digits * np.uint64(10) + np.uint64(data[Index(at)] - _ZERO)
+        else:
+            dropped += 1
+        at += 1
+    return at, digits, dropped
 
 
-@kernel
-def scan_json(data: Any, offsets: Any, start: Any, names: Any, rules: Any, entries: Any) -> Any:
-    """Read the events from ``start[0]`` on.
+@leaf
+def _read_number(data: U1, at: Any, convert: bool) -> Token:
+    invalid = tokens.INVALID, at, 0, 0.0
+    negative = data[Index(at)] == _MINUS
+    first = at + 1 if negative else at
+    at, digits, dropped = _read_digits(data, first, np.uint64(0))
+    magnitude = at - first
+    if magnitude == 0 or (magnitude > 1 and data[Index(first)] == _ZERO):
+        return invalid
+    integer_end, exponent = at, 0
+    if data[Index(at)] == _POINT:
+        first = at + 1
+        at, digits, dropped = _read_digits(data, first, digits)
+        if at == first:
+            return invalid
+        exponent = first - at
+    if data[Index(at)] | _LOWER_CASE == _E:
+        sign = data[at + 1]
+        first = at + 2 if sign in (_MINUS, _PLUS) else at + 1
+        at, power, _ = _read_digits(data, first, np.uint64(0))
+        if at == first or power > _POWER_MAX:
+            return invalid
+        shift: Any = -np.int64(power) if sign == _MINUS else np.int64(power)
+        exponent += shift
+        magnitude += shift
+    if magnitude > _MAGNITUDE_MAX:
+        return invalid
+    if convert and not dropped:
+        if at > integer_end:
+            value = nearest_double(digits, exponent)
+            if value == value:
+                return tokens.DOUBLE, at, 0, -value if negative else value
+        elif digits <= _INTEGER_MAX:
+            return tokens.INTEGER, at, -np.int64(digits) if negative else np.int64(digits), 0.0
+    return tokens.LONG_NUMBER, at, 0, 0.0
 
-    =========  ======================================================  ======
-    data       uint8[], all documents                                  in
-    offsets    int64[n+1], event i is ``data[offsets[i]:offsets[i+1]]``  in
-    start      (first event, first free row of `entries`)              in
-    names      `NameArrays`                                            in/out
-    rules      `ScanRules`                                             in
-    entries    `Entries`                                               out
-    =========  ======================================================  ======
 
-    Returns
-    -------
-    tuple of (int, int, int)
-        Status; the event to go on with, n when done; the first free row.
-    """
-    event, row = start
-    event = np.int64(event)
-    row = np.int64(row)
-    event_count = offsets.shape[0] - 1
-    context = (names, rules, entries)
-    while event < event_count:
-        found = scan_object(data, offsets[event], offsets[event + 1], row, context)
-        if found == _FULL:
-            return OVERFLOW, event, row
-        entries.event_first[event] = SPECIAL if found < 0 else row
-        entries.event_stop[event] = row if found < 0 else found
-        if found >= 0:
-            row = found
-        event += 1
-    return OK, event, row
+@leaf
+def read_value(data: U1, at: Any, convert: bool) -> Token:
+    """Read a scalar or an opening bracket. Without `convert`, numbers are only validated."""
+    byte = data[Index(at)]
+    if byte == QUOTE:
+        return read_string(data, at + 1)
+    if byte < COLON:
+        return _read_number(data, at, convert)
+    if byte == OPEN_OBJECT:
+        return tokens.OBJECT, at + 1, 0, 0.0
+    if byte == OPEN_ARRAY:
+        return tokens.ARRAY, at + 1, 0, 0.0
+    word = text.integer_of(text.load_word(data, at))
+    if word & 0xFF_FFFF_FFFF == _FALSE:
+        return tokens.BOOLEAN, at + 5, 0, 0.0
+    if word & 0xFFFF_FFFF == _TRUE:
+        return tokens.BOOLEAN, at + 4, 1, 0.0
+    return tokens.NULL if word & 0xFFFF_FFFF == _NULL else tokens.INVALID, at + 4, 0, 0.0

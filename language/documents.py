@@ -1,0 +1,86 @@
+"""The plain decoders of one event document, JSON or MessagePack.
+
+They define what a document means; the compiled scanner (`workers.scanner`) must agree with them. They add
+two things to msgspec: a lone surrogate reads as U+FFFD, and MessagePack carries integers of any size.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.language.limits import INT64_MIN
+
+WIDE_INTEGER_EXTENSION = 1
+"""MessagePack extension type of an integer beyond 64 bits, written in ASCII decimal."""
+
+_SURROGATE_START = re.compile(rb"\\u[dD][89a-fA-F]")
+# Escaped backslashes and whole pairs are matched too, so that no match starts inside one.
+_SURROGATE = re.compile(
+    rb"\\\\|\\u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|(\\u[dD][89a-fA-F][0-9a-fA-F]{2})"
+)
+
+
+def repair_text(text: str) -> str:
+    """Return `text` as it reads after a round trip through JSON: lone surrogates become U+FFFD."""
+    return (
+        text if text.isascii() else text.encode("utf-16-le", "surrogatepass").decode("utf-16-le", "replace")
+    )
+
+
+def repair_json(document: bytes) -> bytes:
+    """Return a JSON document with each escaped lone surrogate replaced by U+FFFD."""
+    if _SURROGATE_START.search(document) is None:
+        return document
+    return _SURROGATE.sub(lambda found: rb"\ufffd" if found[1] else found[0], document)
+
+
+def decode_json(document: bytes | memoryview) -> Any:
+    """Decode a JSON document; integers are exact at any size."""
+    try:
+        return msgspec.json.decode(document)
+    except msgspec.DecodeError:
+        return msgspec.json.decode(repair_json(bytes(document)))
+
+
+def split_json_array(document: bytes) -> list[bytes]:
+    """Return the elements of a JSON array without decoding them."""
+    try:
+        elements = msgspec.json.decode(document, type=list[msgspec.Raw])
+    except msgspec.DecodeError:
+        elements = msgspec.json.decode(repair_json(document), type=list[msgspec.Raw])
+    return list(map(bytes, elements))
+
+
+def packable(value: Any) -> Any:
+    """Return `value` with its lone surrogates and wide integers in forms that MessagePack can carry."""
+    if isinstance(value, str):
+        return repair_text(value)
+    if isinstance(value, int) and not INT64_MIN <= value < 2**64:
+        return msgspec.msgpack.Ext(WIDE_INTEGER_EXTENSION, b"%d" % value)
+    if isinstance(value, dict):
+        return {repair_key(key): packable(inner) for key, inner in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(packable, value))
+    return value
+
+
+def repair_key(key: Any) -> Any:
+    """Apply `repair_text` to a key that is a string; other keys are refused later."""
+    return repair_text(key) if isinstance(key, str) else key
+
+
+def _decode_extension(code: int, data: memoryview) -> Any:
+    if code != WIDE_INTEGER_EXTENSION:
+        return msgspec.msgpack.Ext(code, bytes(data))
+    return msgspec.json.decode(data, type=int)
+
+
+DECODERS: Mapping[str, Callable[[bytes | memoryview], Any]] = {
+    "json": decode_json,
+    "msgpack": msgspec.msgpack.Decoder(ext_hook=_decode_extension).decode,
+}
+"""By payload format."""
