@@ -67,7 +67,7 @@ class Index:
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
         started_s, registry = time.thread_time(), self._table.registry
         counts, version = registry.catalogue.counts(), registry.version
-        events = self._matcher.read(payload.header, payload.buffers)
+        events = self._matcher.read(payload.header, payload.buffers, counts)
         found = self._matcher.match_batch(events, self._attached, counts, version=version)
         offsets, rows, delta_us = self._visibility.keep(found, counts, version, now_us, events.refused)
         total_s = time.thread_time() - started_s
