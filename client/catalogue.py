@@ -184,7 +184,7 @@ class CatalogueCalls:
 
     def named(self, item: Mapping[str, Any]) -> Mapping[str, Any]:
         """Give an item an id if it has none, so that sending it twice cannot make two subscriptions."""
-        if isinstance(item, Mapping) and item.get("id") is None:
+        if (type(item) is dict or isinstance(item, Mapping)) and item.get("id") is None:
             return {**item, "id": self.new_id("s")}
         return item
 

@@ -51,7 +51,7 @@ def merge_pages(pages: Sequence[ShardPage], event_count: int, catalogue: Catalog
     """Merge all pages of all shards, in any order."""
     if len(pages) == 1 and len(pages[0].offsets) == event_count + 1:
         _, offsets, rows = pages[0]
-        return Merged(offsets, catalogue.columns.handle[rows], rows)
+        return Merged(offsets, catalogue.columns.handle.take(rows), rows)
     rows = np.concatenate([page.rows for page in pages])
     handles = catalogue.columns.handle
     keys = np.concatenate(

@@ -138,7 +138,7 @@ class Conjunctions:
     def _read_text(self, text: str) -> Conjunction | None:
         numbers = self._known(text.split(" AND "))
         if numbers is None:
-            found = self._text.cut(text)
+            found = None if " OR " in text else self._text.cut(text)  # a disjunction would be cut in vain
             if found is None or not found[0].is_conjunction:
                 return None
             numbers = self._known(found[1]) or self._learnt(found[1])

@@ -10,14 +10,25 @@ from itertools import pairwise
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue_codec import decode_predicate
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue_rows import id_ranges
-from pubsub_cluster.shm.catalogue_store import FAMILY, I4, I8, CatalogueColumns, CatalogueCounts, view_columns
+from pubsub_cluster.shm.catalogue_store import (
+    FAMILY,
+    I4,
+    I8,
+    U1,
+    CatalogueColumns,
+    CatalogueCounts,
+    view_columns,
+)
 from pubsub_cluster.shm.catalogue_writer import CatalogueWriter
 from pubsub_cluster.shm.family import FamilySegment
+
+COPY_BY_SIZE_BYTES_MIN = 8_192  # from here on, copying whole ids of one size at a time may pay
 
 
 class CatalogueReader:
@@ -131,6 +142,17 @@ class CatalogueReader:
         start, sizes = id_ranges(self.columns, rows)
         offsets = np.zeros(len(rows) + 1, np.int64)
         np.cumsum(sizes, out=offsets[1:])
+        if offsets[-1] >= COPY_BY_SIZE_BYTES_MIN:
+            distinct = np.flatnonzero(np.bincount(sizes)).tolist()
+            # In units of one byte gathered by its index: 8 per id, and a pass over all ids per size.
+            if 8 * len(rows) + len(distinct) * (len(rows) // 8 + 2_000) < offsets[-1]:
+                text = np.empty(offsets[-1], np.uint8)
+                for size in filter(None, distinct):
+                    chosen = np.flatnonzero(sizes == size)
+                    _windows(text, size)[offsets[chosen]] = _windows(self.columns.id_text, size)[
+                        start[chosen]
+                    ]
+                return offsets, text.tobytes()
         id_byte = np.repeat(start - offsets[:-1], sizes) + np.arange(offsets[-1])
         return offsets, self.columns.id_text[id_byte].tobytes()
 
@@ -144,3 +166,8 @@ class CatalogueReader:
 
     def _text(self, start: np.int64, size: np.int32) -> str:
         return self.columns.heap[int(start) : int(start) + int(size)].tobytes().decode()
+
+
+def _windows(data: U1, size: int) -> npt.NDArray[np.void]:
+    """Return a view whose item i is ``data[i:i + size]``."""
+    return np.ndarray(len(data) - size + 1, f"V{size}", data, strides=(1,))

@@ -43,8 +43,8 @@ def literal_ranges(columns: CatalogueColumns, clauses: I4 | I8) -> tuple[I8, I8]
 
 def id_ranges(columns: CatalogueColumns, rows: I4) -> tuple[I8, I8]:
     """Return where the text id of each row starts, and its bytes."""
-    first = columns.id_start[rows].astype(np.int64)
-    return first, columns.id_start[rows + 1] - first
+    first = columns.id_start.take(rows).astype(np.int64)
+    return first, columns.id_start.take(rows + 1) - first
 
 
 def event_handle_keys(offsets: I8, handles: U8, first_event: int = 0) -> U8:

@@ -385,3 +385,15 @@ def test_a_refused_single_append_leaves_no_predicate_or_name_behind() -> None:
         catalogue.append(*row(2, exists("b"), owner="other"))
         catalogue.append(*row(3, exists("a")))
     assert contents(writer) == contents(expected)
+
+
+@pytest.mark.parametrize("padding", [0, 30, 500])
+def test_many_ids_read_back_whatever_their_size(make: Callable[[int], CatalogueWriter], padding: int) -> None:
+    writer = make(200)
+    ids = [f"{number}é" + "x" * (padding + number % 3) for number in range(200)]
+    writer.append_many(row(number, exists("a"), subscription_id=name) for number, name in enumerate(ids))
+    rows = np.random.default_rng(1).integers(0, 200, 3_000, np.int32)
+    offsets, text = CatalogueReader.of(writer).subscription_ids(rows)
+    assert [text[first:stop].decode() for first, stop in itertools.pairwise(offsets)] == [
+        ids[i] for i in rows
+    ]
