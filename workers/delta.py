@@ -20,7 +20,7 @@ from pubsub_cluster.workers.delta_bitmaps import BitmapPart
 from pubsub_cluster.workers.delta_direct import GAVE_UP, DirectRows
 from pubsub_cluster.workers.delta_keyed import KeyedRows
 from pubsub_cluster.workers.encoder import EncodedBatch
-from pubsub_cluster.workers.pairs import PairArrays, Pairs
+from pubsub_cluster.workers.pairs import Pairs
 
 PART_MATCH_STEPS = 20_000
 PART_BUILD_STEPS = 200_000
@@ -52,6 +52,7 @@ class DeltaIndex:
         self._base_rows = base_rows
         self._stop = base_rows
         self._shard = (0, 1)
+        self._extended_to: tuple[int, tuple[int, int], int] | None = None
         self._keyed = keyed
         self._unkeyed = DirectRows(catalogue)
         self._parts: list[BitmapPart] = []  # of the oldest unkeyed rows
@@ -66,7 +67,7 @@ class DeltaIndex:
         shard_idx: int,
         shard_count: int,
         version: int = 0,
-    ) -> PairArrays:
+    ) -> Pairs:
         """Match the rows [base_rows, counts.rows) of one shard that are not removed at `version`.
 
         Parameters
@@ -79,15 +80,18 @@ class DeltaIndex:
 
         Returns
         -------
-        event, row : int32[m], read-only
-            Pairs in no particular order, without repeats; valid until the next call.
+        Pairs
+            In no particular order, without repeats; valid until the next call.
 
         Raises
         ------
         LimitError
             More pairs than ``limits.matches_per_batch_max``.
         """
-        self._extend(counts.rows, (shard_idx, shard_count), version)
+        moment = counts.rows, (shard_idx, shard_count), version
+        if moment != self._extended_to:
+            self._extend(*moment)
+            self._extended_to = moment
         pairs, unkeyed = self._pairs, self._unkeyed
         pairs.clear()
         if self._keyed is not None and self._keyed.clause_count:
@@ -96,7 +100,7 @@ class DeltaIndex:
             self._keyed.match(encoded, counts.rows, version, pairs)
         if unkeyed.count and unkeyed.match(batch, 0, counts, version, PART_MATCH_STEPS, pairs) == GAVE_UP:
             self._match_parts(batch, counts, version)
-        return pairs.arrays()
+        return pairs
 
     def _match_parts(self, batch: EventBatch, counts: CatalogueCounts, version: int) -> None:
         """Match the bitmap parts. Newer rows get one once evaluating them has cost as much as building it."""
@@ -135,6 +139,7 @@ class DeltaIndex:
     def _extend(
         self, row_stop: int, shard: tuple[int, int], version: int, rows_max: int | None = None
     ) -> bool:
+        self._extended_to = None
         is_older = self._keyed is not None and version < self._keyed.pruned_version
         if shard != self._shard or is_older:  # a task of a dead worker may be older than what was matched
             self._parts, self._stop, self._shard = [], self._base_rows, shard

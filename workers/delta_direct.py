@@ -92,12 +92,12 @@ class DirectRows:
         )
         bounds = first, self.count, counts.rows, version, pairs.count, budget
         arguments = self._rows, bounds, self._rules, events, self._scratch, pairs.out
-        left, pair_count, question_count = _match_directly(*arguments)
+        left, pair_count, question_count = _match_directly.call(*arguments)
         if left < 0:
             return GAVE_UP
         if question_count:
             self._answer(question_count, flat.data)
-            left, pair_count, _ = _match_directly(*arguments)
+            left, pair_count, _ = _match_directly.call(*arguments)
             if left < 0:
                 return GAVE_UP
         pairs.advance_to(pair_count)

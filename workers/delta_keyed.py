@@ -52,7 +52,7 @@ from pubsub_cluster.workers.kernels.keyed_tables import (
 from pubsub_cluster.workers.kernels.keyed_tests import ConstantSource, LabelSource, PredicateSource
 from pubsub_cluster.workers.kernels.lookup import Lookup
 from pubsub_cluster.workers.kernels.tables import PENDING_MAX
-from pubsub_cluster.workers.pairs import PairArrays, Pairs, Step
+from pubsub_cluster.workers.pairs import Pairs
 
 SLOTS_MAX = 1 << 31
 """A key is two label slots in 63 bits."""
@@ -203,7 +203,7 @@ class KeyedRows:
         found = 0
         while True:
             span = (first, stop, *shard, version)
-            status, first, count = _add_rows(
+            status, first, count = _add_rows.call(
                 span, self._rows, self._sources, self._access, self._tables, self._point_of, left[found:]
             )
             found += count
@@ -255,17 +255,24 @@ class KeyedRows:
 
     def match(self, encoded: EncodedBatch, row_stop: int, version: int, pairs: Pairs) -> None:
         """Put the matches of rows below `row_stop` that are not removed at `version` into `pairs`."""
-        keys = self._tables, self._access, self._hung
-        removed_version = self._rows.removed_version
-        events = encoded[1:4]
-
-        def run(event: int, count: int, out: PairArrays) -> Step:
-            stamp, self._stamp = self._stamp, self._stamp + encoded.event_count
-            bounds = (event, row_stop, version, stamp, count)
-            step: Step = _match_keyed(*keys, self._facts, events, bounds, removed_version, out)
-            return step
-
-        pairs.fill(run, 0)
+        event = 0
+        while True:
+            bounds = event, row_stop, version, self._stamp, pairs.count
+            self._stamp += encoded.event_count
+            status, event, count = _match_keyed.call(
+                self._tables,
+                self._access,
+                self._hung,
+                self._facts,
+                encoded[1:4],
+                bounds,
+                self._rows.removed_version,
+                pairs.out,
+            )
+            pairs.advance_to(count)
+            if status == OK:
+                return
+            pairs.grow()
 
     def warm_up(self, encoded: EncodedBatch, pairs: Pairs) -> None:
         """Compile or load whatever may be called; there are no rows."""

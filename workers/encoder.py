@@ -146,7 +146,7 @@ class Encoder:
                 self._row_room = out
         values = (flat.name, flat.kind, flat.whole, flat.part, flat.stop, flat.data)
         events = (flat.event_first, flat.event_stop)
-        _encode_entries(events, values, attribute_of, self.lookup, out.entry_start, out.entries)
+        _encode_entries.call(events, values, attribute_of, self.lookup, out.entry_start, out.entries)
         if not self._text_bits.bit_count:
             return out.encoded
         return EncodedBatch(*out.encoded[:4], *self._bits_of(batch))

@@ -33,6 +33,7 @@ from pubsub_cluster.workers.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.names import NameTable
 from pubsub_cluster.workers.pairs import too_many_matches
 from pubsub_cluster.workers.scanner import Scanner
+from pubsub_cluster.workers.single_event import SingleEventMatcher
 from pubsub_cluster.workers.warm_up import one_event, warm_up_encoder
 
 EMPTY_GENERATION = 0
@@ -247,12 +248,16 @@ class MatchEngine:
         if counts.rows <= base_rows:
             return MatchResult(found[0], base.row_catalogue.take(found[1]), 0)
         started_ns = time.perf_counter_ns()
-        pairs = delta.match(batch, encoded, counts, shard_idx, shard_count, version)
+        pairs = delta.match(batch, encoded, counts, shard_idx, shard_count, version).arrays()
         delta_us = (time.perf_counter_ns() - started_ns) // 1_000
         total = len(found[1]) + len(pairs[0])
         if total > limit:
             raise too_many_matches(total, limit)
         return self._merge(found, base.row_catalogue, pairs, delta_us)
+
+    def single_event_matcher(self, generation: int) -> SingleEventMatcher:
+        """Return the quickest matcher of single events for an attached layout of the last catalogue."""
+        return SingleEventMatcher(self._catalogue, *self._generations[generation], self._limits)
 
     def observe(self, batch: EventBatch, generation: int, event_count: int) -> Observation:
         """Count what matching the first events of a batch takes in an attached layout.

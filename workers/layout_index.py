@@ -150,6 +150,8 @@ class LayoutIndex:
         self._entries_max = ENTRIES_MIN
         self._stamp = 1
         self._out = np.empty(ROWS_MIN, np.int32)
+        self._one_start = np.zeros(2, np.int64)
+        self._one_encoded: EncodedBatch | None = None
 
     @property
     def lookup(self) -> Lookup:
@@ -179,6 +181,22 @@ class LayoutIndex:
             self._match_into(start[first : stop + 1], encoded, rows_max)
             first = stop
         return start, self._out[: start[-1]]
+
+    def match_one(self, event: EventBatch, rows_max: int) -> tuple[EncodedBatch, I4, int]:
+        """Match a batch of one event; return it encoded, a reused buffer of layout rows, and their count.
+
+        `rows_max` only bounds the buffer's growth: the caller checks the count.
+        """
+        encoded = self._encoder.encode_batch(event)
+        if encoded is not self._one_encoded:  # the encoder usually refills the same arrays
+            self._reserve(len(encoded.entry_label))
+            self._one_tables, self._one_encoded = encoded.tables, encoded
+        start, how = self._one_start, (0, self._stamp, True, self._all_mine)
+        self._stamp += 1
+        status, _ = _match_events.call(self._tables, self._one_tables, self._scratch, how, self._out, start)
+        if status != OK:
+            self._match_into(start, encoded, rows_max)
+        return encoded, self._out, start.item(1)
 
     def _match_into(self, start: I8, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> int:
         """Write rows from ``start[0]`` on, and where those of each event end; return the last end."""
@@ -228,6 +246,9 @@ class LayoutIndex:
         else:
             start = encoded.entry_start
             entries_max = int((start[1:] - start[:-1]).max(initial=0))  # `np.diff` takes longer than that
+        self._reserve(entries_max)
+
+    def _reserve(self, entries_max: int) -> None:
         if entries_max > self._entries_max:
             self._entries_max = 2 * entries_max
             options = np.zeros(OPTIONS_PER_ENTRY * self._entries_max, np.int32)

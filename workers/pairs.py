@@ -71,8 +71,12 @@ class Pairs:
             self.advance_to(count)
             if status == OK:
                 return
-            event, row = (np.concatenate((column, np.empty_like(column))) for column in self.out)
-            self.out = event, row
+            self.grow()
+
+    def grow(self) -> None:
+        """Double the capacity of `out`."""
+        event, row = (np.concatenate((column, np.empty_like(column))) for column in self.out)
+        self.out = event, row
 
     def arrays(self) -> PairArrays:
         """Return events and rows, read-only; valid until `clear`."""

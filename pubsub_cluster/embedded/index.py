@@ -10,12 +10,16 @@ from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.batch import Payload
 from pubsub_cluster.language.errors import LimitError, PubSubError
+from pubsub_cluster.shm.catalogue_store import I8
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.payload_sample import PayloadSample
 from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.visible import Visibility
 
 log = logging.getLogger("pubsub_cluster.engine")
+
+TIMING_INTERVAL = 29
+"""Single events per timed one: reading the CPU clock is a system call."""
 
 
 class Index:
@@ -32,6 +36,7 @@ class Index:
         self._table = table
         self._sample = sample
         self._policy = RebuildPolicy()
+        self._document_count = 0
         self._open_catalogue()
 
     def rebuild(self, partition_count: int = 1) -> None:
@@ -49,6 +54,7 @@ class Index:
             self._policy.built(registry.version, self._sample.taken_count, registry.live_count, build_s)
             self._is_new = False
         previous, self._attached, self.generation = self._attached, generation, generation
+        self._single = self._matcher.single_event_matcher(generation)
         self._matcher.drop_layout(previous)
         self._removed_count = registry.removed_count
         log.debug("indexed %d subscriptions in %.3f s", registry.live_count, build_s)
@@ -63,6 +69,27 @@ class Index:
                 raise
         self.rebuild()  # removed rows of the layout counted towards the limit
         return self._match(payload, now_us)
+
+    def match_document(self, format: str, document: bytes, now_us: int) -> I8:
+        """Match one event; raises `EventError` or `LimitError`. The rows are valid until the next call."""
+        self._rebuild_if_due()
+        registry, single = self._table.registry, self._single
+        counts = registry.catalogue.counts()
+        self._document_count += 1
+        if is_timed := self._document_count % TIMING_INTERVAL == 0:
+            started_s, single.delta_ns = time.thread_time(), 0
+        event = self._matcher.read_one(document, format, counts)
+        try:
+            rows = single.match(event, counts, registry.version, now_us)
+        except LimitError:
+            if self._removed_count == registry.removed_count:
+                raise
+            self.rebuild()  # as in `match`
+            return self.match_document(format, document, now_us)
+        if is_timed:
+            total_s = time.thread_time() - started_s
+            self._policy.measured(1, total_s, min(single.delta_ns / 1e9, total_s), TIMING_INTERVAL)
+        return rows
 
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
         started_s, registry = time.thread_time(), self._table.registry
@@ -89,6 +116,7 @@ class Index:
     def _open_catalogue(self) -> None:
         table = self._table
         self._matcher = MatchEngine(table.reader, table.schema, table.limits)
+        self._single = self._matcher.single_event_matcher(EMPTY_GENERATION)
         self._visibility = Visibility(table.reader)
         self._attached, self._is_new = EMPTY_GENERATION, True
         self._removed_count = table.registry.removed_count

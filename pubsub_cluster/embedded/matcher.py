@@ -9,7 +9,7 @@ from pubsub_cluster.embedded.policy import INFORMED_EVENTS
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.batch import Payload, check_payload
 from pubsub_cluster.language.payload import payload_from_documents
-from pubsub_cluster.shm.catalogue_store import I4
+from pubsub_cluster.shm.catalogue_store import I4, I8
 from pubsub_cluster.tuner.payload_sample import PayloadSample
 
 if TYPE_CHECKING:
@@ -29,6 +29,7 @@ class Matcher:
         self._sampling = sampling
         self._sample = PayloadSample(table.schema, table.limits)
         self._calls_to_skip = 0
+        self._document_bytes_max = table.limits.batch_size_bytes_max - 16  # a batch of one has two offsets
         self._interpreter = Interpreter(table)
         self._index: Index | None = None
 
@@ -56,8 +57,12 @@ class Matcher:
                 return found
         return self.index().match(payload, now_us)
 
-    def match_document(self, format: str, document: bytes, now_us: int) -> I4:
-        """Match one event; raises `EventError` if it is refused."""
+    def match_document(self, format: str, document: bytes, now_us: int) -> I4 | I8:
+        """Match one event; raises `EventError` if it is refused. The rows are valid until the next call."""
+        if self._index is not None and len(document) <= self._document_bytes_max:
+            if self._is_sample_due():
+                self._sample.add_document(format, document)
+            return self._index.match_document(format, document, now_us)
         payload = payload_from_documents(format, [document])
         check_payload(payload.header, payload.buffers, self._table.limits)
         _, rows, refused = self.match_batch(payload, now_us)

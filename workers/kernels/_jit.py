@@ -94,17 +94,25 @@ class Settled:
     Parameters
     ----------
     function : kernel
+
+    Attributes
+    ----------
+    call : callable
+        The same as calling this object, but from the second call on without a Python frame.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function: Any = function
         self._code: Callable[..., Any] | None = None
         self._types: tuple[Any, ...] = ()
+        self.call: Callable[..., Any] = self
 
     def __call__(self, *arguments: Any) -> Any:
         """Call the kernel."""
         if self._code is None:
             self._code = self._settle(arguments)
+            if not numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
+                self.call = self._code
         if numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
             assert self._types == _types_of(arguments), "a kernel met other types than at its first call"
         return self._code(*arguments)
