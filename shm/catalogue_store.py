@@ -129,7 +129,7 @@ def capacity_for(rows_max: int) -> CatalogueCounts:
         max(rows_max * per_row, least)
         for per_row, least in zip(CAPACITY_PER_ROW, CAPACITY_LEAST, strict=True)
     )
-    capacity = CatalogueCounts(*room)._asdict()
+    capacity: dict[str, int] = CatalogueCounts(*room)._asdict()
     if rows_max > np.iinfo(np.int32).max:
         raise LimitError(
             "rows of the catalogue are numbered by int32", seen=rows_max, limit_name="subscriptions_max"
