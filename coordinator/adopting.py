@@ -12,21 +12,21 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import time
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import orjson
 
 from pubsub_cluster.coordinator.backup import replace_changes
 from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.snapshots import SnapshotFacts, write_snapshot
 from pubsub_cluster.coordinator.store import ChangeStore
 from pubsub_cluster.coordinator.store_format import meta
-from pubsub_cluster.coordinator.tuning import Build
 from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
@@ -36,9 +36,6 @@ from pubsub_cluster.shm.change_groups import Change
 from pubsub_cluster.shm.layout import layout_lengths, move_layout
 from pubsub_cluster.shm.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
 from pubsub_cluster.tuner import messages as wire
-
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.runtime import Coordinator
 
 FOLDER_KEY, BUILD_KEY = "layout_folder", "layout_build"
 FIRST_GENERATION = 1
@@ -147,38 +144,33 @@ def _catalogue(found: LayoutGeneration) -> PackedCatalogue:
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)
 
 
-def offer_layout(coordinator: Coordinator) -> None:
-    """Make the layout of the folder the first generation, if it is of the catalogue as it is."""
-    config = coordinator.config
+def prebuilt_layout(resources: Resources, store: ChangeStore, registry: Registry) -> wire.Built | None:
+    """Load the layout folder's index as the first generation; None unless it covers the current catalogue."""
+    config = resources.config
     if config.layout is None:
-        return
+        return None
     try:
         found = open_folder(config.layout)
-        with coordinator.store.reading() as connection:
+        with store.reading() as connection:
             is_same = meta(connection, BUILD_KEY) == found.facts["build"]
-        if not is_same or len(found.parts) != 1 or coordinator.registry.version != found.facts["version"]:
-            return
-        built = _as_built(coordinator, found)
+        if not is_same or len(found.parts) != 1 or registry.version != found.facts["version"]:
+            return None
+        return _as_built(resources, registry, found)
     except PubSubError as error:
         log.warning("the layout folder is not used, a layout is built instead: %s", error)
-        return
-    if built is not None:
-        now_s = time.monotonic()
-        coordinator.tuner.building = Build(built.generation, "layout folder", now_s)
-        coordinator.tuner.next_generation = built.generation + 1
-        coordinator.building.told(built, now_s)
+        return None
 
 
-def _as_built(coordinator: Coordinator, found: LayoutGeneration) -> wire.Built | None:
+def _as_built(resources: Resources, registry: Registry, found: LayoutGeneration) -> wire.Built | None:
     """Copy the only part's layout into a segment; say what a tuner would say of it."""
     layout = map_part(found.paths[0]).layout
-    counts = tuple(coordinator.registry.catalogue.counts())
-    if tuple(layout.counts) != counts or len(layout.partition_cost) != coordinator.config.partitions:
+    counts = tuple(registry.catalogue.counts())
+    if tuple(layout.counts) != counts or len(layout.partition_cost) != resources.config.partitions:
         return None
     cost: list[float] = layout.partition_cost.tolist()
     columns: list[Any] = list(layout)
-    segment = move_layout(columns, layout_lengths(layout), FIRST_GENERATION, coordinator.resources.owner)
+    segment = move_layout(columns, layout_lengths(layout), FIRST_GENERATION, resources.owner)
     name = segment.name
     segment.close()
     summary = {**found.facts["layouts"][0], "sampled_events": found.facts["sampled_events"]}
-    return wire.Built(FIRST_GENERATION, name, counts, coordinator.registry.version, cost, summary)
+    return wire.Built(FIRST_GENERATION, name, counts, registry.version, cost, summary)

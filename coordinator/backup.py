@@ -14,12 +14,13 @@ import uuid
 import zlib
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import orjson
 
 from pubsub_cluster.coordinator.compaction import LiveChanges, kept_groups
+from pubsub_cluster.coordinator.keeper_task import KeeperTask
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.snapshots import RESTORE_FILE, SnapshotFacts, write_snapshot
 from pubsub_cluster.coordinator.store import STORE_FILE
@@ -34,9 +35,6 @@ from pubsub_cluster.shm.change_groups import Change, read_groups, write_groups
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.owner import SHM_DIRECTORY, free_shared_bytes
 from pubsub_cluster.shm.packed_file import MAGIC, PackedFile, PackedWriter, opened
-
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.keeper import KeeperTask
 
 BACKUP_KIND = "backup"
 

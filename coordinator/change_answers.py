@@ -3,42 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import Any
 
-from pubsub_cluster.coordinator.answers import Key, Reply, Waiting, change_reply
+from pubsub_cluster.coordinator.answers import Key, Reply, ReplyWindow, Waiting, change_reply
 from pubsub_cluster.coordinator.changes import ChangeDesk
+from pubsub_cluster.coordinator.frontend import Frontend
 from pubsub_cluster.coordinator.origins import Recalled
-from pubsub_cluster.language.protocol import RETAINED_TOLD, Buffer, Message, Op
-
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.runtime import Coordinator
+from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.retained import RetainedDesk
+from pubsub_cluster.coordinator.store import ChangeStore
+from pubsub_cluster.language.protocol import RETAINED_TOLD, Message, Op
 
 NOT_KEPT = ("store_failed", "cluster_error")  # such an answer may differ next time
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class ChangeAnswers:
-    """Stands between the sockets and the `ChangeDesk`.
+    """Deduplicates change requests, passes them to its `ChangeDesk` and sends the replies."""
 
-    Parameters
-    ----------
-    coordinator : Coordinator
-        With its registry, store, retained events, publications and window of replies.
-    send : callable
-        Sends frames to a connection.
+    resources: Resources
+    frontend: Frontend
+    window: ReplyWindow
+    registry: Registry
+    store: ChangeStore
+    retained: RetainedDesk
+    is_publishing: Callable[[float], bool]  # changes are throttled while it returns True
 
-    Attributes
-    ----------
-    desk : ChangeDesk
-    """
-
-    def __init__(self, coordinator: Coordinator, send: Callable[[bytes, list[Buffer]], None]) -> None:
-        self._window = coordinator.window
-        self._count = coordinator.resources.count
-        self._send = send
-        registry, store = coordinator.registry, coordinator.store
-        recalled = Recalled(store, registry.answer_of)
-        in_use = coordinator.publishing.is_in_use
-        self.desk = ChangeDesk(registry, store, self.answer, coordinator.retained, recalled, in_use)
+    def __post_init__(self) -> None:
+        recalled = Recalled(self.store, self.registry.answer_of)
+        self.desk = ChangeDesk(
+            self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
+        )
 
     def submit(self, identity: bytes, message: Message, op: Op) -> Reply | None:
         """Take a request; return its answer where it is known already.
@@ -49,7 +46,7 @@ class ChangeAnswers:
             As `ChangeDesk.submit`.
         """
         key: Key = ("change", op, message.request)
-        known = self._window.begin(key, identity, message.request)
+        known = self.window.begin(key, identity, message.request)
         if isinstance(known, Reply):
             return known
         if known is Waiting.IN_PROGRESS:
@@ -58,7 +55,7 @@ class ChangeAnswers:
             items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
             self.desk.submit(identity, key, op, items, message.header.get("retained", RETAINED_TOLD))
         except Exception:
-            self._window.finish(key, Reply({}), keep=False)  # not in progress any more
+            self.window.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
         return None
 
@@ -67,6 +64,6 @@ class ChangeAnswers:
         # Once an item took effect the answer stays: sent again, the request must not be carried out twice.
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
         reply = change_reply(**fields)
-        identity, request = self._window.finish(key, reply, keep=kept or not fields["results"])
-        self._count.add("changes_applied", sum(bool(result["ok"]) for result in fields["results"]))
-        self._send(identity, reply.frames(request))
+        identity, request = self.window.finish(key, reply, keep=kept or not fields["results"])
+        self.resources.count.add("changes_applied", sum(bool(result["ok"]) for result in fields["results"]))
+        self.frontend.send(identity, reply.frames(request))

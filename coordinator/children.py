@@ -9,7 +9,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pubsub_cluster
 from pubsub_cluster.shm import gentle_start
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import GENTLE_NICENESS
@@ -99,7 +98,7 @@ def child_environment() -> dict[str, str]:
     With ``-m`` Python would look there first: a file of the operator's named like any module would be taken.
     """
     environment = dict(os.environ, PYTHONSAFEPATH="1")
-    root = str(Path(pubsub_cluster.__file__).parent.parent)
+    root = str(Path(__file__).parents[__name__.count(".")])  # the folder that contains the package
     named = environment.get("PYTHONPATH", "").split(os.pathsep)
     named = [name for name in named if name]  # an empty one is that directory
     environment["PYTHONPATH"] = os.pathsep.join([root, *named])

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.coordinator.delivery.counters import SentCounters
+from pubsub_cluster.coordinator.delivery.match_counters import MatchCounters
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.language.errors import ProtocolError, UnknownIdError
 from pubsub_cluster.language.protocol import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.runtime import Coordinator
-
 MICROSECONDS = 1_000_000
 
 
-def stats(coordinator: Coordinator, header: dict[str, Any]) -> dict[str, Any]:
+def stats(
+    registry: Registry, matched: MatchCounters, sent: SentCounters, header: dict[str, Any]
+) -> list[dict[str, Any]]:
     """Return the counters of some subscriptions, owners or groups: named ones, or those with the most.
 
     Raises
@@ -37,12 +38,16 @@ def stats(coordinator: Coordinator, header: dict[str, Any]) -> dict[str, Any]:
     if names is not None and any(type(name) is not named_by for name in names):
         what = "numbers" if kind == "group" else "texts"
         raise ProtocolError(f"the names of {kind}s are {what}", seen=names)
-    told = {"subscription": _subscriptions, "owner": _owners, "group": _groups}[kind]
-    return {"since": coordinator.started_us, "items": told(coordinator, names, top)}
+    if kind == "subscription":
+        return _subscriptions(registry, matched, names, top)
+    if kind == "owner":
+        return _owners(registry, matched, sent, names, top)
+    return _groups(sent, names, top)
 
 
-def _subscriptions(coordinator: Coordinator, names: list[Any] | None, top: int) -> list[dict[str, Any]]:
-    registry, matched = coordinator.registry, coordinator.matched
+def _subscriptions(
+    registry: Registry, matched: MatchCounters, names: list[Any] | None, top: int
+) -> list[dict[str, Any]]:
     if names is None:
         # Some of those that matched most are gone.
         found = _live(registry, matched.most(2 * top + COUNTED_ITEMS_MAX).tolist(), top)
@@ -80,12 +85,13 @@ def _live(registry: Registry, handles: list[int], count: int) -> list[tuple[str,
     return found
 
 
-def _owners(coordinator: Coordinator, names: list[Any] | None, top: int) -> list[dict[str, Any]]:
-    sent = coordinator.delivery.counters
+def _owners(
+    registry: Registry, matched: MatchCounters, sent: SentCounters, names: list[Any] | None, top: int
+) -> list[dict[str, Any]]:
     items = []
     for name in sent.most(top) if names is None else names:
-        handles = _handles_of(coordinator.registry, name)
-        counts, last_s = coordinator.matched.of(handles)
+        handles = _handles_of(registry, name)
+        counts, last_s = matched.of(handles)
         matches = {
             "owner": name,
             "subscriptions": len(handles),
@@ -107,8 +113,8 @@ def _handles_of(registry: Registry, owner: Any) -> npt.NDArray[np.uint64]:
     return handles
 
 
-def _groups(coordinator: Coordinator, names: list[Any] | None, top: int) -> list[dict[str, Any]]:
-    groups = coordinator.delivery.counters.groups()
+def _groups(sent: SentCounters, names: list[Any] | None, top: int) -> list[dict[str, Any]]:
+    groups = sent.groups()
     if names is not None:
         return [{"group": group, **groups[group]} for group in groups if group in names]
     most = sorted(groups, key=lambda group: (-groups[group]["records"], group))[:top]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.coordinator.config import ENGINE_SUBSCRIPTIONS_MAX, LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.language.denormalise import expression_of
-from pubsub_cluster.language.errors import ExpressionError, StartError
+from pubsub_cluster.language.errors import ExpressionError, ProtocolError, StartError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
@@ -115,3 +115,13 @@ def check_stored(config: ClusterConfig, registry: Registry) -> None:
                 seen=catalogue.subscription_id(row),
                 remedy=remedy,
             )
+
+
+def needs_layout_engine(config: ClusterConfig, what: str) -> None:
+    """Raise `ProtocolError` where the engine is a matcher of the papers; `what` is said of the cluster."""
+    if config.engine != LAYOUT_ENGINE:
+        raise ProtocolError(
+            f"a cluster with another engine than `{LAYOUT_ENGINE}` {what}",
+            seen=config.engine,
+            remedy="Start it without --engine for that.",
+        )

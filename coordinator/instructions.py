@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TypeAlias
 
 import msgspec
@@ -95,3 +96,4 @@ Instruction: TypeAlias = (
     | GenerationPublished
     | UnlinkSegment
 )
+CarryOut = Callable[[list[Instruction]], None]

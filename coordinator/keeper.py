@@ -23,64 +23,16 @@ import orjson
 
 from pubsub_cluster.coordinator import backup
 from pubsub_cluster.coordinator.compaction import LiveChanges, compact, groups, live_changes
+from pubsub_cluster.coordinator.keeper_task import KeeperTask
 from pubsub_cluster.coordinator.snapshots import SnapshotFacts, oldest_version, write_snapshot
 from pubsub_cluster.coordinator.sqlite_file import BUSY_TIMEOUT_S
 from pubsub_cluster.coordinator.statistics_file import copy_statistics
-from pubsub_cluster.coordinator.store import STORE_FILE
 from pubsub_cluster.language.errors import PubSubError, StoreError
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue_packed import pack_catalogue
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import leave, tie_to_parent
 from pubsub_cluster.shm.packed_file import PART_SUFFIX
-
-
-class KeeperTask(msgspec.Struct, frozen=True):
-    """What the keeper is to do, and the moment at which it is asked.
-
-    Attributes
-    ----------
-    kind : str
-        ``snapshot``, ``check``, ``backup``, ``restore``, ``statistics``; ``verify`` is for
-        `pubsub_cluster.verification`.
-    data_dir, path : str
-        `path`: of the file of a backup, or of statistics.
-    lineage, schema : str
-        Of the change table.
-    version : int
-        The last change in force.
-    next_handle : int
-    catalogue, counts
-        The catalogue's segment, and what it holds.
-    layout : str or None
-        Segment of the generation in force; `base_counts` says what it covers, `generation` its number.
-    sample : int
-        Subscriptions that `verify` compares one by one.
-    given_schema : str or None
-        The schema that the cluster was started with; None: whatever is stored.
-    """
-
-    kind: str
-    data_dir: str
-    lineage: str
-    schema: str
-    version: int
-    next_handle: int
-    catalogue: str
-    counts: tuple[int, ...]
-    limits: dict[str, int]
-    path: str = ""
-    layout: str | None = None
-    base_counts: tuple[int, ...] = ()
-    generation: int = 0
-    sample: int = 0
-    given_schema: str | None = None
-    clock_us: int = 0
-
-    @property
-    def store_path(self) -> Path:
-        """The change table."""
-        return Path(self.data_dir) / STORE_FILE
 
 
 @contextlib.contextmanager

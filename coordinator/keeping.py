@@ -18,16 +18,21 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import orjson
 
 from pubsub_cluster.coordinator.backup import exchange
 from pubsub_cluster.coordinator.children import child_environment, put_behind
+from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.engine_language import check_stored
-from pubsub_cluster.coordinator.keeper import KeeperTask
+from pubsub_cluster.coordinator.keeper_task import KeeperTask
+from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.snapshots import newest_snapshot, remove_foreign
+from pubsub_cluster.coordinator.state import Scheduler
+from pubsub_cluster.coordinator.store import ChangeStore
 from pubsub_cluster.language.errors import (
     BusyError,
     ProtocolError,
@@ -40,10 +45,6 @@ from pubsub_cluster.language.errors import (
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import BEHIND_NICENESS
-
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.registry import Registry
-    from pubsub_cluster.coordinator.runtime import Coordinator
 
 BEHIND_MODULE = "pubsub_cluster.shm.behind"
 KEEPER_MODULE = "pubsub_cluster.coordinator.keeper"
@@ -89,25 +90,25 @@ class Job:
         return {name: getattr(self, name) for name in names}
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class KeeperDesk:
-    """Starts from what is durable, and has the keeper work on it.
+    """Recovers the stored state at start, and runs maintenance jobs one at a time in a child process."""
 
-    Parameters
-    ----------
-    coordinator : Coordinator
-    given_schema : Schema
-        That the cluster was started with; the empty one takes what is stored.
-    jobs : dict of int to Job
-        Of the lives before in this process.
-    """
+    config: ClusterConfig
+    resources: Resources
+    store: ChangeStore
+    registry: Registry
+    scheduler: Scheduler
+    given_schema: Schema  # passed at start; the empty schema accepts whatever is stored
+    jobs: dict[int, Job]  # outlives the restart that follows a restore
+    restart: Callable[[], None]
+    take_statistics: Callable[[dict[str, Any]], None]
 
-    def __init__(self, coordinator: Coordinator, given_schema: Schema, jobs: dict[int, Job]) -> None:
-        self._coordinator = coordinator
-        given = orjson.dumps(given_schema.to_json()).decode()
-        self._given_schema = None if given_schema == EMPTY_SCHEMA else given
-        self._jobs = jobs
+    def __post_init__(self) -> None:
+        given = orjson.dumps(self.given_schema.to_json()).decode()
+        self._given_schema_json = None if self.given_schema == EMPTY_SCHEMA else given
         # What was asked for while a backup was restored is still asked for.
-        self._waiting = deque(job for job in jobs.values() if job.state == "waiting")
+        self._waiting = deque(job for job in self.jobs.values() if job.state == "waiting")
         self._running: Job | None = None
         self._process: subprocess.Popen[bytes] | None = None
         self._started_s = 0.0
@@ -121,7 +122,7 @@ class KeeperDesk:
 
     # ---- the start -----------------------------------------------------------------------------
 
-    def recover(self, registry: Registry, go_on: Callable[[], bool]) -> None:
+    def recover(self, go_on: Callable[[], bool]) -> None:
         """Take over what is durable: the newest good snapshot, and the changes after it.
 
         Raises
@@ -131,7 +132,7 @@ class KeeperDesk:
         StartError
             A subscription cannot be taken over under this schema, these limits or this engine.
         """
-        store, data_dir = self._coordinator.store, self._coordinator.resources.data_dir
+        registry, store, data_dir = self.registry, self.store, self.resources.data_dir
         remove_foreign(data_dir, store.lineage)
         schema = store.stored_schema() or "null"
         with newest_snapshot(data_dir, store.lineage, schema, store.end.version) as snapshot:
@@ -151,7 +152,7 @@ class KeeperDesk:
                 self._check_at_s = time.monotonic() + CHECK_AFTER_S  # not all of the table is read now
         go_on()
         registry.replay(partial(store.replay, self.snapshot_version), go_on)
-        check_stored(self._coordinator.config, registry)
+        check_stored(self.config, registry)
         registry.start_at(max(store.end.version, registry.version), store.end.handle + 1)
 
     # ---- tasks ---------------------------------------------------------------------------------
@@ -166,7 +167,7 @@ class KeeperDesk:
         BusyError
             Too many wait already.
         """
-        for job in self._jobs.values():
+        for job in self.jobs.values():
             if (job.kind, job.request) == (kind, request):
                 return job
         if kind != "verify" and not (isinstance(path, str) and Path(path).is_absolute()):
@@ -184,11 +185,11 @@ class KeeperDesk:
                 remedy="Send again after `retry_after_s`.",
                 retry_after_s=1.0,
             )
-        last = max(self._jobs, default=random.randrange(JOB_NUMBERS))
+        last = max(self.jobs, default=random.randrange(JOB_NUMBERS))
         job = Job(last + 1, kind, request, path or "", sample)
-        self._jobs[job.number] = job
-        for number in list(self._jobs)[:-JOBS_KEPT]:
-            del self._jobs[number]
+        self.jobs[job.number] = job
+        for number in list(self.jobs)[:-JOBS_KEPT]:
+            del self.jobs[number]
         self._waiting.append(job)
         return job
 
@@ -200,17 +201,17 @@ class KeeperDesk:
         ProtocolError
             There is none of this number.
         """
-        if type(number) is not int or number not in self._jobs:
+        if type(number) is not int or number not in self.jobs:
             raise ProtocolError(
                 "no such job", seen=number, remedy="The cluster has been restarted since, or it is long past."
             )
-        return self._jobs[number].facts()
+        return self.jobs[number].facts()
 
     def status(self) -> dict[str, Any]:
         """Return what an operator is told of what is durable."""
         return {
             "snapshot_version": self.snapshot_version,
-            "changes_since": self._coordinator.registry.version - self.snapshot_version,
+            "changes_since": self.registry.version - self.snapshot_version,
             "snapshot": self.snapshot,
             "working_on": self._running.kind if self._running else None,
             "damage": self.damage,
@@ -231,12 +232,12 @@ class KeeperDesk:
             self._start(Job(0, "snapshot"), now_s)
 
     def _snapshot_is_due(self, now_s: float) -> bool:
-        registry = self._coordinator.registry
+        registry = self.registry
         version = registry.version
         if version != self._seen[0]:
             self._seen = (version, now_s)
         tail = version - self.snapshot_version
-        least = self._coordinator.config.snapshot_after
+        least = self.config.snapshot_after
         enough = max(TAIL_WHILE_CHANGING * least, registry.live_count // 3)
         has_grown = registry.live_count - self.snapshot.get("subscriptions", 0) >= enough
         if tail < least or now_s < self._not_before_s or (now_s < self._rests_until_s and not has_grown):
@@ -261,28 +262,24 @@ class KeeperDesk:
             job.state, self._running, self._started_s = "running", job, now_s
 
     def _task(self, job: Job) -> KeeperTask:
-        coordinator = self._coordinator
-        catalogue, generation = (
-            coordinator.resources.catalogue,
-            coordinator.scheduler.generations[coordinator.scheduler.current],
-        )
+        catalogue, generation = self.resources.catalogue, self.scheduler.generations[self.scheduler.current]
         return KeeperTask(
             job.kind,
-            str(coordinator.resources.data_dir),
-            coordinator.store.lineage,
-            coordinator.store.stored_schema() or "null",
-            coordinator.registry.version,
-            coordinator.registry.next_handle,
+            str(self.resources.data_dir),
+            self.store.lineage,
+            self.store.stored_schema() or "null",
+            self.registry.version,
+            self.registry.next_handle,
             catalogue.name,
             tuple(catalogue.counts()),
-            asdict(coordinator.config.limits),
+            asdict(self.config.limits),
             job.path,
             generation.segment if generation.catalogue == catalogue.name else None,
             tuple(generation.base_counts),
             generation.number,
             job.sample,
-            self._given_schema,
-            coordinator.store.marks.clock_us,
+            self._given_schema_json,
+            self.store.marks.clock_us,
         )
 
     @fault_point("keeper.message")
@@ -316,11 +313,11 @@ class KeeperDesk:
             self._rests_until_s = now_s + WORK_SHARE * job.seconds
         if job.kind == "restore":
             self.restoring = job  # it is done when it is in force
-            self._coordinator.restart()
+            self.restart()
             return
         if job.kind == "statistics":
             try:
-                self._coordinator.knobs.take_statistics(answer)
+                self.take_statistics(answer)
             except PubSubError as error:
                 self._failed(job, error.to_dict(), now_s)
                 return
@@ -344,16 +341,16 @@ class KeeperDesk:
 
     def exchange(self) -> bool:
         """Put a prepared backup into force, for the next life; return False when there is none."""
-        job, coordinator = self.restoring, self._coordinator
+        job = self.restoring
         if job is None:
             return False
-        coordinator.store.close()
+        self.store.close()
         try:
             exchange(
-                coordinator.resources.data_dir,
+                self.resources.data_dir,
                 job.answer["lineage"],
-                coordinator.registry.version,
-                coordinator.registry.next_handle,
+                self.registry.version,
+                self.registry.next_handle,
             )
         except PubSubError as error:
             job.state, job.error = "failed", error.to_dict()

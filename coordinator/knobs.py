@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
 
 import msgspec
 
-from pubsub_cluster.coordinator.config import check_bounds
-from pubsub_cluster.coordinator.delivery.groups import GROUPS_DEFAULT
+from pubsub_cluster.coordinator.backend import Backend
+from pubsub_cluster.coordinator.config import ClusterConfig, check_bounds
+from pubsub_cluster.coordinator.delivery.groups import GROUPS_DEFAULT, GroupDesk
+from pubsub_cluster.coordinator.delivery.multicast import Multicast
+from pubsub_cluster.coordinator.self_check import SelfCheck
 from pubsub_cluster.coordinator.settings_file import Settings, read_settings, write_settings
 from pubsub_cluster.coordinator.statistics_file import ImportedStatistics, remove_statistics
+from pubsub_cluster.coordinator.tuning import TunerDesk
 from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds, Tune
-
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.runtime import Coordinator
 
 THRESHOLDS = ("bm_max", "b_min", "rp_min")
 MULTICAST_MOST = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
@@ -27,24 +29,25 @@ WHOLE = ("self_check_rows", "multicast_groups", "tree")
 log = logging.getLogger(__name__)
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class Knobs:
-    """Settings that may change, kept in the data directory; they last until they are set back.
+    """Run-time settings, persisted in the data directory until reset; `config` has the defaults."""
 
-    Parameters
-    ----------
-    coordinator : Coordinator
-        Its parts get what is set; its configuration has the defaults.
-    """
+    config: ClusterConfig
+    backend: Backend
+    tuner: TunerDesk
+    self_check: SelfCheck
+    multicast: Multicast
+    groups: GroupDesk
+    data_dir: Path
 
-    def __init__(self, coordinator: Coordinator) -> None:
-        self._coordinator = coordinator
-        self._data_dir = coordinator.resources.data_dir
+    def __post_init__(self) -> None:
         self._settings = self._recovered()
         self._apply()
 
     def _recovered(self) -> Settings:
         """Return what was kept, without what may not be any more."""
-        kept = read_settings(self._data_dir)
+        kept = read_settings(self.data_dir)
         try:
             for name, value in kept.values.items():
                 _checked(name, value)
@@ -107,8 +110,8 @@ class Knobs:
         if statistics == self._settings.statistics:
             return
         self._take(msgspec.structs.replace(self._settings, statistics=statistics))
-        remove_statistics(self._data_dir, statistics.file if statistics else None)
-        self._coordinator.tuner.policy.asked = True
+        remove_statistics(self.data_dir, statistics.file if statistics else None)
+        self.tuner.policy.asked = True
 
     def statistics(self) -> dict[str, Any] | None:
         """Return the facts about imported statistics; None without any."""
@@ -116,7 +119,7 @@ class Knobs:
         return None if kept is None else dict(msgspec.to_builtins(kept))
 
     def _layout_tables(self) -> tuple[FrozenTable, ...] | None:
-        summary = self._coordinator.tuner.summary
+        summary = self.tuner.summary
         if not summary.get("subscriptions"):
             return None
         return tuple(
@@ -125,29 +128,29 @@ class Knobs:
 
     def _take(self, settings: Settings) -> None:
         _thresholds(settings)
-        write_settings(self._data_dir, settings)
+        write_settings(self.data_dir, settings)
         self._settings = settings
         self._apply()
         self.tell_tuner()
 
     def _apply(self) -> None:
-        self._coordinator.tuner.policy.retune_interval_s = float(self._value("retune_interval_s"))
-        self._coordinator.tuner.policy.samples_count = self._settings.statistics is None
-        self._coordinator.self_check.row_count = int(self._value("self_check_rows"))
-        multicast, values = self._coordinator.multicast, self._settings.values
+        self.tuner.policy.retune_interval_s = float(self._value("retune_interval_s"))
+        self.tuner.policy.samples_count = self._settings.statistics is None
+        self.self_check.row_count = int(self._value("self_check_rows"))
+        multicast, values = self.multicast, self._settings.values
         multicast.rule = multicast.rule._replace(threshold=values.get("multicast_threshold"))
-        self._coordinator.groups.group_count = int(values.get("multicast_groups", GROUPS_DEFAULT))
+        self.groups.group_count = int(values.get("multicast_groups", GROUPS_DEFAULT))
 
     def _value(self, name: str) -> float:
-        default: float = getattr(self._coordinator.config, name)
+        default: float = getattr(self.config, name)
         return self._settings.values.get(name, default)
 
     def tell_tuner(self) -> None:
         """Say what was set; to each tuner process when it is ready, too."""
         kept = self._settings.statistics
-        path = None if kept is None else str(self._data_dir / kept.file)
+        path = None if kept is None else str(self.data_dir / kept.file)
         tables = self._settings.tables
-        self._coordinator.backend.send_tuner(Tune(_thresholds(self._settings), tables, path, self._tree()))
+        self.backend.send_tuner(Tune(_thresholds(self._settings), tables, path, self._tree()))
 
     def _tree(self) -> bool | None:
         """Return whether ranges are matched by a tree; None: where the cost model says so."""
@@ -160,13 +163,13 @@ class Knobs:
         ``auto``: it follows from measured costs.
         """
         thresholds = asdict(_thresholds(self._settings))
-        thresholds["multicast_threshold"] = self._coordinator.multicast.rule.threshold
+        thresholds["multicast_threshold"] = self.multicast.rule.threshold
         thresholds["tree"] = self._settings.values.get("tree")
         return {
             **{name: "auto" if value is None else value for name, value in thresholds.items()},
-            "retune_interval_s": self._coordinator.tuner.policy.retune_interval_s,
-            "self_check_rows": self._coordinator.self_check.row_count,
-            "multicast_groups": self._coordinator.groups.group_count,
+            "retune_interval_s": self.tuner.policy.retune_interval_s,
+            "self_check_rows": self.self_check.row_count,
+            "multicast_groups": self.groups.group_count,
             "frozen": self._settings.is_frozen,
             "set": sorted(self._settings.values),
         }

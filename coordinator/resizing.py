@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pubsub_cluster.coordinator.config import WORKERS_MAX
+from pubsub_cluster.coordinator.instructions import CarryOut
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.state import Scheduler
 from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError
 
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.runtime import Coordinator
 
-
-def resize(coordinator: Coordinator, header: dict[str, Any]) -> None:
+def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, header: dict[str, Any]) -> None:
     """Begin a resize; see `coordinator.team` for how it goes on.
 
     Raises
@@ -31,10 +31,9 @@ def resize(coordinator: Coordinator, header: dict[str, Any]) -> None:
             limit=WORKERS_MAX,
             limit_name="WORKERS_MAX",
         )
-    resources, scheduler = coordinator.resources, coordinator.scheduler
     seats = resources.take_seats(scheduler.crew.missing(shards, replicas))
     try:
-        coordinator.carry_out(scheduler.resize(shards, replicas, seats))
+        carry_out(scheduler.resize(shards, replicas, seats))
     except PubSubError:
         for worker_idx in seats:
             resources.give_seat(worker_idx)

@@ -1,9 +1,10 @@
 """The coordinator process: sockets, children and the clock around the pure parts.
 
-One thread, one poller. Every message is taken to the part that it concerns; the scheduler's instructions are
-carried out here and nowhere else. The store's commit thread, the only other one, reports through the poller.
+`Coordinator` wires the components together, routes each message to its handler and carries out the
+scheduler's instructions. It runs in one thread; the two commit threads (change log and outbox) report through
+its poller. `config` is fixed at start: the current schema, with extensions, is `registry.schema`.
 
-Reading order: `run`, `_on_client`, `_on_worker`, `carry_out`; then `coordinator.publishing`."""
+Reading order: `run`, `_handle`, `_on_worker`, `carry_out`; then `coordinator.publishing`."""
 
 from __future__ import annotations
 
@@ -17,8 +18,7 @@ from collections.abc import Callable
 from typing import Any
 
 from pubsub_cluster.coordinator import instructions as todo
-from pubsub_cluster.coordinator import status as status_page
-from pubsub_cluster.coordinator.adopting import offer_layout, open_store
+from pubsub_cluster.coordinator.adopting import open_store, prebuilt_layout
 from pubsub_cluster.coordinator.answers import Reply, ReplyWindow, defect
 from pubsub_cluster.coordinator.backend import TUNER, Backend
 from pubsub_cluster.coordinator.batches import BatchDesk
@@ -26,6 +26,7 @@ from pubsub_cluster.coordinator.building import BuildingDesk
 from pubsub_cluster.coordinator.change_answers import ChangeAnswers
 from pubsub_cluster.coordinator.clock import Clock
 from pubsub_cluster.coordinator.config import ClusterConfig, allowed_cpus
+from pubsub_cluster.coordinator.counting import stats
 from pubsub_cluster.coordinator.delivery.bounds import Bounds
 from pubsub_cluster.coordinator.delivery.desk import DeliveryDesk
 from pubsub_cluster.coordinator.delivery.durable import DurableDesk
@@ -33,7 +34,8 @@ from pubsub_cluster.coordinator.delivery.groups import GroupDesk
 from pubsub_cluster.coordinator.delivery.match_counters import MatchCounters
 from pubsub_cluster.coordinator.delivery.multicast import Multicast
 from pubsub_cluster.coordinator.delivery.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.engine_language import limits_of, reader_of
+from pubsub_cluster.coordinator.describing import describe, list_page
+from pubsub_cluster.coordinator.engine_language import limits_of, needs_layout_engine, reader_of
 from pubsub_cluster.coordinator.folding import FoldPolicy
 from pubsub_cluster.coordinator.frontend import Frontend
 from pubsub_cluster.coordinator.keeping import Job, KeeperDesk
@@ -41,16 +43,21 @@ from pubsub_cluster.coordinator.knobs import Knobs
 from pubsub_cluster.coordinator.merge import ShardPage
 from pubsub_cluster.coordinator.observations import LayoutReports
 from pubsub_cluster.coordinator.publishing import PublishDesk
-from pubsub_cluster.coordinator.queries import answer_query
+from pubsub_cluster.coordinator.queries import ListenHandler
 from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.resizing import resize
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.retained import RetainedDesk
+from pubsub_cluster.coordinator.schema_desk import SchemaHandler
 from pubsub_cluster.coordinator.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.self_check import SelfCheck
 from pubsub_cluster.coordinator.state import Scheduler
+from pubsub_cluster.coordinator.status import greeting, matching_status
+from pubsub_cluster.coordinator.tune_requests import TuneHandler
 from pubsub_cluster.coordinator.tuning import RESPAWN_DELAY_S, TunerDesk
 from pubsub_cluster.language.errors import BusyError, PubSubError, error_from_dict
 from pubsub_cluster.language.protocol import Message, Op, PublishRequest
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.memory import keep_memory
 from pubsub_cluster.shm.owner import unlink_segment
@@ -112,7 +119,7 @@ class Coordinator:
     def _open(self) -> None:
         resources = self.resources
         self.store = open_store(self.config, resources.data_dir)
-        self.keeper = KeeperDesk(self, self.config.schema, self._jobs)
+        given_schema = self.config.schema
         self.config = config = with_stored_schema(self.config, self.store)
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
         timeouts_s = config.task_timeout_s, config.worker_silence_s
@@ -127,23 +134,105 @@ class Coordinator:
         self.delivery = DeliveryDesk(self.frontend.offer, self.multicast)
         heard = self.delivery.listeners, self.multicast.membership
         self.groups = GroupDesk(resources.owner, *heard, config.schema, config.limits)
-        self.knobs = Knobs(self)
         clock = Clock(config.injected_clock, self.store.marks)
         self.matched = MatchCounters(lambda: self.registry.next_handle)
         self.batches = BatchDesk(config, resources.slab, self.delivery, self.groups, self.matched, clock)
         self.retained = RetainedDesk(config, self.backend, self.batches.now_us)
-        self.publishing = PublishDesk(self, self.batches, self.carry_out)
+        self._open_background_work(given_schema)
+        self._open_handlers()
+
+    def _open_background_work(self, given_schema: Schema) -> None:
+        self.knobs = Knobs(
+            config=self.config,
+            backend=self.backend,
+            tuner=self.tuner,
+            self_check=self.self_check,
+            multicast=self.multicast,
+            groups=self.groups,
+            data_dir=self.resources.data_dir,
+        )
+        self.building = BuildingDesk(
+            resources=self.resources,
+            backend=self.backend,
+            scheduler=self.scheduler,
+            registry=self.registry,
+            tuner=self.tuner,
+            knobs=self.knobs,
+            self_check=self.self_check,
+            groups=self.groups,
+            multicast=self.multicast,
+            carry_out=self.carry_out,
+            is_publishing=self._is_publishing,
+        )
+        self.keeper = KeeperDesk(
+            config=self.config,
+            resources=self.resources,
+            store=self.store,
+            registry=self.registry,
+            scheduler=self.scheduler,
+            given_schema=given_schema,
+            jobs=self._jobs,
+            restart=self.restart,
+            take_statistics=self.knobs.take_statistics,
+        )
+
+    def _open_handlers(self) -> None:
+        resources, config = self.resources, self.config
+        self.publishing = PublishDesk(
+            resources=self.resources,
+            frontend=self.frontend,
+            window=self.window,
+            batches=self.batches,
+            scheduler=self.scheduler,
+            registry=self.registry,
+            retained=self.retained,
+            delivery=self.delivery,
+            multicast=self.multicast,
+            carry_out=self.carry_out,
+            release_chunk=self.building.sample_or_release,
+        )
         self.durable = self.delivery.durable = DurableDesk(
             OutboxStore(resources.data_dir, config.durability),
             Bounds.of(config),
-            self.delivery,
+            self.delivery.keep,
+            self.delivery.pushed,
             self.frontend.offer,
             self.frontend.send,
             self.publishing.kept,
         )
-        self.change_answers = ChangeAnswers(self, self.frontend.send)
+        self.change_answers = ChangeAnswers(
+            resources=self.resources,
+            frontend=self.frontend,
+            window=self.window,
+            registry=self.registry,
+            store=self.store,
+            retained=self.retained,
+            is_publishing=self.publishing.is_in_use,
+        )
         self.changes = self.change_answers.desk
-        self.building = BuildingDesk(self)
+        self._listen_handler = ListenHandler(config=self.config, delivery=self.delivery, durable=self.durable)
+        self._schema_handler = SchemaHandler(
+            config=self.config,
+            store=self.store,
+            registry=self.registry,
+            groups=self.groups,
+            retained=self.retained,
+            backend=self.backend,
+            scheduler=self.scheduler,
+            carry_out=self.carry_out,
+        )
+        self._tune_handler = TuneHandler(
+            config=self.config,
+            scheduler=self.scheduler,
+            tuner=self.tuner,
+            knobs=self.knobs,
+            keeper=self.keeper,
+            layouts=self.layouts,
+            multicast=self.multicast,
+        )
+
+    def _is_publishing(self, now_s: float) -> bool:
+        return self.publishing.is_in_use(now_s)
 
     def run(self) -> int:
         """Serve until stopped by a signal or a client; return the exit status, or `AGAIN`."""
@@ -153,10 +242,11 @@ class Coordinator:
             self.carry_out(self.scheduler.start())
             self.backend.spawn(TUNER, 0.0)
             self._spawn_due(time.monotonic())  # they load and compile while the catalogue is taken over
-            self.keeper.recover(self.registry, self._attend_children)
+            self.keeper.recover(self._attend_children)
             self.store.start()
             self.durable.start()
-            offer_layout(self)
+            if (built := prebuilt_layout(self.resources, self.store, self.registry)) is not None:
+                self.building.adopt(built, time.monotonic())
             self.building.catalogue_changed()
             self._serving = True
             self._tell_ready()
@@ -232,7 +322,7 @@ class Coordinator:
             self.backend.kill(TUNER)
         self.retained.tick(now_s)
         self._spawn_due(now_s)
-        self.building.fold(now_s)
+        self.building.fold(self.batches.clock_us, now_s)
         self.building.form_groups(now_s)
         self.keeper.tick(now_s)
 
@@ -275,11 +365,59 @@ class Coordinator:
             raise BusyError("the cluster is stopping", remedy="Send again later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return self.publishing.submit(identity, message, now_s)
+        header = message.header
         match Op(message.op):
             case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE as op:
                 return self.change_answers.submit(identity, message, op)
-            case op:
-                return answer_query(self, identity, message, op)
+            case Op.LISTEN | Op.UNLISTEN | Op.ACKNOWLEDGE | Op.FORGET as op:
+                return self._listen_handler.answer(identity, message, op)
+            case Op.DESCRIBE:
+                with_text = header.get("expressions") is True
+                return Reply({"results": describe(self.registry, self.store, header["ids"], with_text)})
+            case Op.LIST:
+                return Reply(list_page(self.registry, self.store, header.get("after")))
+            case Op.HELLO:
+                self.frontend.takes_together(identity, header.get("replies") is True)
+                return Reply(greeting(self.resources, self.registry.schema))
+            case Op.STATUS:
+                return Reply(self.status())
+            case Op.STATS:
+                items = stats(self.registry, self.matched, self.delivery.counters, header)
+                return Reply({"since": self.started_us, "items": items})
+            case Op.TUNE:
+                return Reply(self._tune_handler.answer(header, message.request))
+            case Op.SCHEMA:
+                return Reply(self._schema_handler.answer(header))
+            case Op.RESIZE:
+                resize(self.resources, self.scheduler, self.carry_out, header)
+            case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
+                if op is Op.RESTORE:  # its subscriptions may be outside the engine's language
+                    needs_layout_engine(self.config, "takes no backup over")
+                job = self.keeper.submit(op.value, message.request, header.get("path"), header.get("sample"))
+                return Reply({"job": job.number})
+            case Op.JOB:
+                return Reply(self.keeper.job(header["job"]))
+            case Op.STOP:
+                self.stop()
+        return Reply({})  # also the reply to a ping
+
+    def status(self) -> dict[str, Any]:
+        """Collect every component's status."""
+        epochs = self.building.epochs
+        return {
+            **matching_status(self.resources, self.scheduler, self.registry, self.backend, self.tuner),
+            "uptime_s": round(time.monotonic() - self.started_s, 3),
+            "epochs": {"moves": epochs.moves, "busy": epochs.busy, **epochs.last},
+            "batches_open": len(self.batches.open),
+            "listeners": self.delivery.listeners.count,
+            "multicast": {**self.multicast.status(), "forming": self.groups.status()},
+            "unmatched_listeners": self.delivery.unmatched.count,
+            "durable_receivers": self.durable.status(),
+            "retained": self.retained.status(),
+            "self_check": self.self_check.status(),
+            "durable": self.keeper.status(),
+            "encoder": self.layouts.encoder(),
+        }
 
     def stop(self) -> None:
         """Answer what was accepted, then leave."""
@@ -306,7 +444,7 @@ class Coordinator:
                 return self._on_page(worker_idx, message, now_s)
             case worker_wire.Hello():
                 worker = self.scheduler.workers[worker_idx]
-                setup = self.resources.worker_setup(worker, self.config.schema)
+                setup = self.resources.worker_setup(worker, self.registry.schema)
                 return self.scheduler.worker_hello(worker_idx, setup, now_s)
             case worker_wire.Ready():
                 instructions = self.scheduler.worker_ready(worker_idx, now_s)
@@ -396,4 +534,4 @@ class Coordinator:
         ready = self._serving and all(worker.ready for worker in self.scheduler.workers.values())
         if self._on_ready is not None and ready:
             callback, self._on_ready = self._on_ready, None
-            callback(status_page.status(self))
+            callback(self.status())

@@ -20,7 +20,8 @@ import orjson
 
 from pubsub_cluster.client.publishing import payload_of
 from pubsub_cluster.coordinator.compaction import groups, live_changes
-from pubsub_cluster.coordinator.keeper import KeeperTask, main, table
+from pubsub_cluster.coordinator.keeper import main, table
+from pubsub_cluster.coordinator.keeper_task import KeeperTask
 from pubsub_cluster.language.batch import check_payload
 from pubsub_cluster.language.compile import Compiler
 from pubsub_cluster.language.errors import PubSubError

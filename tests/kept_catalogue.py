@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.coordinator.compaction import live_changes
-from pubsub_cluster.coordinator.keeper import KeeperTask
+from pubsub_cluster.coordinator.keeper_task import KeeperTask
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.snapshots import (
     SnapshotFacts,

@@ -9,10 +9,11 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import orjson
 import pytest
+from collaborators import with_only
 
 from pubsub_cluster.coordinator.delivery import durable, outbox_store, pusher
 from pubsub_cluster.coordinator.delivery.bounds import Bounds
@@ -25,7 +26,7 @@ from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError,
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 
 if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.batches import BatchDesk
+    pass
 
 WAIT_S_MAX = 60.0
 BIG = b"x" * 3_000
@@ -45,7 +46,8 @@ class Bench:
         self.desk = DurableDesk(
             self.store,
             bounds,
-            self.delivery,
+            self.delivery.keep,
+            self.delivery.pushed,
             self._send,
             lambda identity, frames: self.replies.append((identity, orjson.loads(frames[1]))),
             lambda record, error: self.kept.append((record, error)),
@@ -391,8 +393,8 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
 
 def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_waiting() -> None:
     """Live listeners are told after the record went to the disk; what goes wrong there answers the batch."""
-    coordinator: Any = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
-    desk = PublishDesk(coordinator, cast("BatchDesk", None), lambda _: None)
+    resources = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
+    desk = with_only(PublishDesk, resources=resources)
     desk.kept(7, None)
     desk.kept(8, StoreError("no room"))
     assert not desk._held

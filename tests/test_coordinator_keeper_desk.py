@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from collaborators import with_only
 
 from pubsub_cluster.coordinator.keeping import ATTEMPTS_MAX, Job, KeeperDesk
 from pubsub_cluster.coordinator.store import ChangeStore
@@ -19,7 +20,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 
 def desk_at_work() -> KeeperDesk:
     """A desk whose keeper needs no process: `dies` ends it."""
-    return KeeperDesk(SimpleNamespace(), EMPTY_SCHEMA, {})  # type: ignore[arg-type]
+    return with_only(KeeperDesk, given_schema=EMPTY_SCHEMA, jobs={})
 
 
 def dies(desk: KeeperDesk) -> None:
@@ -69,8 +70,8 @@ def test_a_snapshot_rests_after_the_last_one_unless_the_catalogue_has_grown(
 ) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 0.0)
     registry = SimpleNamespace(version=0, live_count=0)
-    coordinator: Any = SimpleNamespace(registry=registry, config=SimpleNamespace(snapshot_after=10))
-    desk = KeeperDesk(coordinator, EMPTY_SCHEMA, {})
+    config = SimpleNamespace(snapshot_after=10)
+    desk = with_only(KeeperDesk, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={})
 
     def is_due(now_s: float, version: int, live_count: int) -> bool:
         registry.version, registry.live_count = version, live_count
@@ -110,9 +111,9 @@ def test_what_cannot_be_a_path_or_a_number_is_refused() -> None:
 
 def test_what_was_asked_for_before_a_restore_is_done_after_it() -> None:
     jobs: dict[int, Job] = {}
-    before = KeeperDesk(SimpleNamespace(), EMPTY_SCHEMA, jobs)  # type: ignore[arg-type]
+    before = with_only(KeeperDesk, given_schema=EMPTY_SCHEMA, jobs=jobs)
     job = before.submit("backup", "r1", "/a/file")
-    after = KeeperDesk(SimpleNamespace(), EMPTY_SCHEMA, jobs)  # type: ignore[arg-type]
+    after = with_only(KeeperDesk, given_schema=EMPTY_SCHEMA, jobs=jobs)
     assert list(after._waiting) == [job]
 
 

@@ -28,13 +28,20 @@ class Parts:
     def __init__(self, data_dir: Path, **settings: Any) -> None:
         self.said: list[Tune] = []
         self.config = ClusterConfig(data_dir=data_dir, **settings)
-        self.resources = SimpleNamespace(data_dir=data_dir)
         self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0), summary={})
         self.self_check = SimpleNamespace(row_count=0)
         self.multicast = SimpleNamespace(rule=Rule())
         self.groups = SimpleNamespace(group_count=0)
         self.backend = SimpleNamespace(send_tuner=self.said.append)
-        self.knobs = Knobs(self)  # type: ignore[arg-type]
+        self.knobs = Knobs(
+            config=self.config,
+            backend=self.backend,
+            tuner=self.tuner,
+            self_check=self.self_check,
+            multicast=self.multicast,
+            groups=self.groups,
+            data_dir=data_dir,
+        )
 
 
 def test_what_is_set_holds_at_the_next_start_and_can_be_taken_back(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from collaborators import with_only
 
 from pubsub_cluster.coordinator import running
 from pubsub_cluster.coordinator.config import ClusterConfig
@@ -93,8 +94,11 @@ def test_a_start_that_does_not_fit_says_what_is_too_small(
 
     end = SimpleNamespace(version=1)
     store = SimpleNamespace(lineage="a" * 32, stored_schema=lambda: None, end=end)
-    coordinator: Any = SimpleNamespace(store=store, resources=SimpleNamespace(data_dir=tmp_path))
+    resources = SimpleNamespace(data_dir=tmp_path)
     registry: Any = SimpleNamespace(take_over=take_over)
+    keeper = with_only(
+        KeeperDesk, store=store, resources=resources, registry=registry, given_schema=EMPTY_SCHEMA, jobs={}
+    )
 
     class Newest:
         def __init__(self, *_: object) -> None: ...
@@ -105,5 +109,5 @@ def test_a_start_that_does_not_fit_says_what_is_too_small(
 
     monkeypatch.setattr("pubsub_cluster.coordinator.keeping.newest_snapshot", Newest)
     with pytest.raises(StartError) as caught:
-        KeeperDesk(coordinator, EMPTY_SCHEMA, {}).recover(registry, lambda: True)
+        keeper.recover(lambda: True)
     assert caught.value.remedy.startswith(remedy)

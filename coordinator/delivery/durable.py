@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pubsub_cluster.coordinator.answers import Reply
 from pubsub_cluster.coordinator.delivery.bounds import Bounds
@@ -25,9 +25,6 @@ from pubsub_cluster.coordinator.delivery.pusher import Pusher
 from pubsub_cluster.coordinator.delivery.receivers import Receiver, StoredReceiver
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.protocol import WINDOW_DEFAULT, WINDOW_MAX, Buffer
-
-if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.delivery.desk import DeliveryDesk
 
 RECORD_SIZE_BYTES_MAX = 64 << 20
 OUTSTANDING_MAX = 4_096
@@ -46,8 +43,10 @@ class DurableDesk:
     ----------
     store : OutboxStore
     bounds : Bounds
-    delivery : DeliveryDesk
-        Learns which owners are told although nobody may listen, and what is sent to them.
+    on_owner : callable
+        ``on_owner(owner, has_receivers)``: an owner gained a durable receiver, or lost its last one.
+    on_pushed : callable
+        ``on_pushed(owner, notifications, size_bytes)``: counts a push.
     send : callable
         ``send(identity, frames) -> bool``, see `DeliveryDesk`.
     reply : callable
@@ -60,24 +59,25 @@ class DurableDesk:
         self,
         store: OutboxStore,
         bounds: Bounds,
-        delivery: DeliveryDesk,
+        on_owner: Callable[[str, bool], None],
+        on_pushed: Callable[[str, int, int], None],
         send: Callable[[bytes, list[Buffer]], bool],
         reply: Callable[[bytes, Sequence[Buffer]], None],
         on_kept: Callable[[int, StoreError | None], None],
     ) -> None:
         self._store = store
-        self._delivery = delivery
+        self._on_owner = on_owner
         self._reply = reply
         self._on_kept = on_kept
         self.outbox = Outbox(bounds)
         self.outbox.restore(*_stored(store))
         for receiver in self.outbox.receivers:
-            delivery.keep(receiver.owner, True)
+            on_owner(receiver.owner, True)
         self._asking: dict[int, list[tuple[bytes, str, int]]] = {}  # of receivers that are not durable yet
         self._forgetting: dict[int, list[tuple[bytes, str]]] = {}
         self._outstanding: dict[int, int] = {}  # bytes of records on their way to the disk
         self._outstanding_bytes = 0
-        self._pusher = Pusher(self.outbox, send, store.put, delivery.pushed)
+        self._pusher = Pusher(self.outbox, send, store.put, on_pushed)
         self.work = self._pusher.work
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = 0.0
@@ -253,7 +253,7 @@ class DurableDesk:
         asking = self._asking.pop(row.number)
         if error is None:
             receiver.is_open = True
-            self._delivery.keep(receiver.owner, True)
+            self._on_owner(receiver.owner, True)
         else:
             self.outbox.forget(receiver)
         for identity, request, window in asking:
@@ -265,7 +265,7 @@ class DurableDesk:
         if error is None and receiver is not None:
             identity = self.outbox.forget(receiver)
             if not self.outbox.receivers.of(receiver.owner):
-                self._delivery.keep(receiver.owner, False)
+                self._on_owner(receiver.owner, False)
             if identity is not None:
                 self._pusher.end(receiver, identity, "forgotten")
         for identity, request in self._forgetting.pop(number, []):

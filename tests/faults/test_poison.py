@@ -10,7 +10,7 @@ import pytest
 from clusters import stopped, wait_until
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.coordinator.status import POISON_DIR
+from pubsub_cluster.coordinator.poison import POISON_DIR
 from pubsub_cluster.language.errors import PoisonBatchError
 from pubsub_cluster.shm.fault_points import VARIABLE
 
