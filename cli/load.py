@@ -22,8 +22,8 @@ from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, er
 from pubsub_cluster.cli.lines import read_lines, size_bytes_of
 from pubsub_cluster.cli.progress import Progress
 from pubsub_cluster.cli.render import counted
+from pubsub_cluster.cli.subscriptions import replace_existing
 from pubsub_cluster.language.errors import (
-    DuplicateIdError,
     EventError,
     ExpressionError,
     PubSubError,
@@ -32,7 +32,7 @@ from pubsub_cluster.language.errors import (
 from pubsub_cluster.language.subscription_lines import read_item
 
 if TYPE_CHECKING:
-    from pubsub_cluster.client import Client, Subscription
+    from pubsub_cluster.client import Client
 
 RESULTS_PER_CHUNK = 20_000
 GC_THRESHOLD = 100_000
@@ -133,19 +133,6 @@ class _Reading:
         """Return the bytes of the lines that were read since the last time."""
         size_bytes, self._size_bytes = self._size_bytes, 0
         return size_bytes
-
-
-def replace_existing(
-    client: Client, items: list[dict[str, Any]], results: list[Subscription | PubSubError]
-) -> int:
-    """Update what exists: puts the new results in the place of the refusals, returns how many are good."""
-    places = [i for i, result in enumerate(results) if isinstance(result, DuplicateIdError)]
-    # An update keeps the owner, and the wire does not let it name one.
-    changed = [{name: x for name, x in items[i].items() if name != "owner"} for i in places]
-    updated = client.update_many(changed) if changed else []
-    for i, result in zip(places, updated, strict=True):
-        results[i] = result
-    return sum(not isinstance(result, PubSubError) for result in updated)
 
 
 @click.command()

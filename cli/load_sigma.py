@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
-from pubsub_cluster.cli.load import replace_existing
 from pubsub_cluster.cli.progress import Progress
 from pubsub_cluster.cli.render import counted, table, terminal_width
+from pubsub_cluster.cli.subscriptions import replace_existing
 from pubsub_cluster.language.errors import PubSubError
 
 if TYPE_CHECKING:

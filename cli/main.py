@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, note, refused_by_the_system, reporting, say_no_more
+from pubsub_cluster.cli.interrupts import run_interruptibly
 
 COMMANDS: dict[str, str] = {
     "start": "pubsub_cluster.cli.start:start",
@@ -121,9 +122,7 @@ def run() -> int:
 
 def main() -> None:
     """Entry point of console scripts of before; see `pubsub_cluster.cli.__main__`."""
-    from pubsub_cluster.cli.__main__ import main as entry
-
-    entry()
+    run_interruptibly(lambda: run)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ import click
 
 from pubsub_cluster.cli.common import cluster_options, data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.render import counted
+from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -168,7 +169,7 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
     from pubsub_cluster.language.paths import ensure_private_dir
 
     log = ensure_private_dir(config.data_dir) / LOG_NAME
-    module = "pubsub_cluster.coordinator." + ("supervisor" if supervise else "main")
+    module = SUPERVISOR_MODULE if supervise else COORDINATOR_MODULE
     read_fd, write_fd = os.pipe()
     with os.fdopen(read_fd, "rb") as news, log.open("wb") as output:
         child = subprocess.Popen(

@@ -9,7 +9,7 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.lines import read_lines
 from pubsub_cluster.cli.render import counted, printable
-from pubsub_cluster.language.errors import CallerError, PubSubError
+from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.language.protocol import RETAINED_TOLD, RETAINED_TOLD_MAX
 from pubsub_cluster.language.timestamps import parse_instant
 
@@ -217,3 +217,16 @@ def read_ids(file: BinaryIO) -> list[str]:
                 remedy="Give one id a line; nothing was removed.",
             ) from None
     return [name for name in found if name]
+
+
+def replace_existing(
+    client: Client, items: list[dict[str, Any]], results: list[Subscription | PubSubError]
+) -> int:
+    """Update what exists: puts the new results in the place of the refusals, returns how many are good."""
+    places = [i for i, result in enumerate(results) if isinstance(result, DuplicateIdError)]
+    # An update keeps the owner, and the wire does not let it name one.
+    changed = [{name: x for name, x in items[i].items() if name != "owner"} for i in places]
+    updated = client.update_many(changed) if changed else []
+    for i, result in zip(places, updated, strict=True):
+        results[i] = result
+    return sum(not isinstance(result, PubSubError) for result in updated)

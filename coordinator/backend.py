@@ -16,14 +16,12 @@ import zmq
 
 from pubsub_cluster.coordinator.children import Child
 from pubsub_cluster.coordinator.sockets import LAST, NOT_LAST, readable
+from pubsub_cluster.shm.entry_points import RETAINER_MODULE, TUNER_MODULE, WORKER_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 from pubsub_cluster.workers import retained_messages as retainer_wire
 
-WORKER_MODULE = "pubsub_cluster.workers.process"
-TUNER_MODULE = "pubsub_cluster.tuner.process"
-RETAINER_MODULE = "pubsub_cluster.workers.retainer"
 MESSAGES_PER_TURN = 64
 SPAWN_AGAIN_S = 1.0
 log = logging.getLogger("pubsub_cluster.coordinator")

@@ -12,6 +12,7 @@ from pubsub_cluster.language.errors import CallerError, PubSubError, StartError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.paths import records_endpoint
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.shm.entry_points import engine_plugin
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
@@ -158,14 +159,13 @@ class ClusterConfig:
     def _check_engine(self) -> None:
         if self.engine == LAYOUT_ENGINE:
             return
-        from pubsub_cluster.algorithms.registry import MATCHERS  # their kernels take a while to import
-
-        if self.engine not in MATCHERS:
+        matchers = engine_plugin().MATCHERS
+        if self.engine not in matchers:
             raise StartError(
                 "there is no such engine",
                 seen=self.engine,
-                limit=[LAYOUT_ENGINE, *MATCHERS],
-                remedy=nearest(str(self.engine), [LAYOUT_ENGINE, *MATCHERS]),
+                limit=[LAYOUT_ENGINE, *matchers],
+                remedy=nearest(str(self.engine), [LAYOUT_ENGINE, *matchers]),
             )
         if self.layout is not None:
             raise StartError(

@@ -19,6 +19,7 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.entry_points import engine_plugin
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -38,10 +39,8 @@ class SupportedReader(ExpressionReader):
     """
 
     def __init__(self, schema: Schema, limits: Limits, engine: str) -> None:
-        from pubsub_cluster.algorithms.registry import make_matcher  # with the kernels of all of them
-
         super().__init__(schema, limits)
-        self._engine, self._matcher = engine, make_matcher(engine)
+        self._engine, self._matcher = engine, engine_plugin().make_matcher(engine)
 
     def conjunction(self, expression: bytes) -> None:
         """Return None: every expression is looked at."""
@@ -67,7 +66,8 @@ class SupportedReader(ExpressionReader):
 
     def refusal(self, form: NormalForm) -> str | None:
         """Return why the matcher does not support an expression; None: it does."""
-        return self._matcher.supports(expression_of(form))
+        reason: str | None = self._matcher.supports(expression_of(form))
+        return reason
 
 
 def limits_of(config: ClusterConfig) -> Limits:

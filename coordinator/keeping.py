@@ -43,12 +43,10 @@ from pubsub_cluster.language.errors import (
     error_from_dict,
 )
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.shm.entry_points import BEHIND_MODULE, KEEPER_MODULE, VERIFIER_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import BEHIND_NICENESS
 
-BEHIND_MODULE = "pubsub_cluster.shm.behind"
-KEEPER_MODULE = "pubsub_cluster.coordinator.keeper"
-VERIFIER_MODULE = "pubsub_cluster.verification"  # it knows the engine, of which nothing here does
 REST_S = 2.0
 TAIL_WHILE_CHANGING = 10
 """While changes go on, a snapshot waits for so many times `snapshot_after`, or a third of what is live."""

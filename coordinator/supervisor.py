@@ -20,6 +20,7 @@ import time
 from pubsub_cluster.coordinator.children import child_environment
 from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
 from pubsub_cluster.coordinator.main import CANNOT_START
+from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE
 from pubsub_cluster.shm.lifeline import on_stop
 
 PAUSE_S_MIN = 0.1
@@ -83,7 +84,7 @@ class Supervisor:
     def _run_once(self) -> int:
         arguments = ["--ready-fd", str(self._ready_fd), "--parent", str(os.getpid())]
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "pubsub_cluster.coordinator.main", *arguments],
+            [sys.executable, "-m", COORDINATOR_MODULE, *arguments],
             stdin=subprocess.PIPE,
             pass_fds=[self._ready_fd],
             env=child_environment(),

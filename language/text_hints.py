@@ -37,20 +37,6 @@ _PAIRS: Final = {
     ("=", "<"): "Write <=.",
     ("<>", "="): "Write !=.",
 }
-_CHARACTERS: Final = {
-    "&": "Write AND.",
-    "|": "Write OR.",
-    "!": "Write NOT in front of the predicate, or != for a comparison.",
-    "~": "Write MATCHES for a regular expression, NOT for a negation.",
-    "%": "In a LIKE pattern, in quotes, * is any run of characters.",
-    "*": "Patterns go in quotes after LIKE.",
-    ";": "An expression ends without a sign.",
-    "{": "An expression in JSON begins with a brace, one in text form has none.",
-    "\u201c": 'Use plain quotes: ".',
-    "\u201d": 'Use plain quotes: ".',
-    "\u2018": "Use plain quotes: '.",
-    "\u2019": "Use plain quotes: '.",
-}
 _JSON_SYNONYMS: Final = {
     "=>": ">=", "=<": "<=", "==": "=", "===": "=", "<>": "!=", "!==": "!=", "eq": "=", "ne": "!=", "lt": "<",
     "le": "<=", "lte": "<=", "gt": ">", "ge": ">=", "gte": ">=", "nin": "not in", "not_in": "not in",
@@ -69,11 +55,6 @@ def hint(tokens: Sequence[Token], cursor: int) -> str:
     if token.kind is TokenKind.WORD:
         return _WORDS.get(token.keyword, "")
     return ""
-
-
-def character_hint(char: str) -> str:
-    """Return advice about a character that begins no token; empty without any."""
-    return _CHARACTERS.get(char, "")
 
 
 def operator_hint(token: Token, keywords: Iterable[str]) -> str:

@@ -15,6 +15,20 @@ from pubsub_cluster.language.errors import TextSyntaxError
 from pubsub_cluster.language.values import utf8_size_bytes
 
 _SNIPPET_SIZE: Final = 72
+_CHARACTER_HINTS: Final = {
+    "&": "Write AND.",
+    "|": "Write OR.",
+    "!": "Write NOT in front of the predicate, or != for a comparison.",
+    "~": "Write MATCHES for a regular expression, NOT for a negation.",
+    "%": "In a LIKE pattern, in quotes, * is any run of characters.",
+    "*": "Patterns go in quotes after LIKE.",
+    ";": "An expression ends without a sign.",
+    "{": "An expression in JSON begins with a brace, one in text form has none.",
+    "\u201c": 'Use plain quotes: ".',
+    "\u201d": 'Use plain quotes: ".',
+    "\u2018": "Use plain quotes: '.",
+    "\u2019": "Use plain quotes: '.",
+}
 
 
 class TokenKind(enum.Enum):
@@ -188,6 +202,4 @@ def _no_token(text: str, position: int) -> TextSyntaxError:
             seen=text[start : start + 24].split()[0],
             advice="Texts and dates go in quotes; names that begin like a number go in backquotes.",
         )
-    from pubsub_cluster.language.text_hints import character_hint  # it is made of tokens, this makes them
-
-    return error_at(text, start, "unexpected character", seen=char, advice=character_hint(char))
+    return error_at(text, start, "unexpected character", seen=char, advice=_CHARACTER_HINTS.get(char, ""))

@@ -19,6 +19,7 @@ from pubsub_cluster.coordinator.children import child_environment
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.language.errors import ClusterError, PubSubError, StartError, error_from_dict
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE
 
 START_TIMEOUT_S = 180.0  # a first start compiles the kernels
 STOP_TIMEOUT_S = 15.0
@@ -78,7 +79,7 @@ class Cluster:
         ready_read, ready_write = os.pipe()
         arguments = ["--ready-fd", str(ready_write), "--parent", str(os.getpid())]
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "pubsub_cluster.coordinator.main", *arguments],
+            [sys.executable, "-m", COORDINATOR_MODULE, *arguments],
             stdin=subprocess.PIPE,
             pass_fds=[ready_write],
             env=child_environment(),

@@ -14,8 +14,10 @@ compares). To add a column, add a line; to add a symbol, use it.
 
 from __future__ import annotations
 
-import sys
+import runpy
 from typing import NamedTuple
+
+from pubsub_cluster.shm.entry_points import COLUMNS_PAGE_MODULE
 
 PAGE_SIZE_BYTES = 4096
 CACHE_LINE_BYTES = 64
@@ -311,6 +313,4 @@ FRAMES: dict[str, Frame] = {
 
 
 if __name__ == "__main__":
-    from pubsub_cluster.shm.columns_page import main
-
-    sys.exit(main(sys.argv[1:]))
+    runpy.run_module(COLUMNS_PAGE_MODULE, run_name="__main__")

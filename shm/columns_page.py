@@ -59,3 +59,7 @@ def main(arguments: Sequence[str]) -> int:
 def _line(column: Column) -> str:
     name, dtype, length, unit, writer, readers, ordered_by, doc = column
     return f"| `{name}` | {dtype} | {length} | {unit} | {writer} | {readers} | {ordered_by} | {doc} |\n"
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -19,6 +19,7 @@ from numba import config
 from strategies import cases
 from vectors import load_vectors, run_vector
 
+from pubsub_cluster.algorithms.engine_plugin import MatcherEngine
 from pubsub_cluster.algorithms.interface import Matcher
 from pubsub_cluster.algorithms.registry import MATCHERS, make_matcher
 from pubsub_cluster.algorithms.riabov.boxes import BOXES_MAX
@@ -36,7 +37,6 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.wellformed import check_tree
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.workers.matcher_engine import MatcherEngine
 
 HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
 NAMES = [name for name in sorted(MATCHERS) if HAS_DUCKDB or "duckdb" not in name]

@@ -6,7 +6,8 @@ import math
 
 from pubsub_cluster.coordinator.delivery import measure
 from pubsub_cluster.coordinator.delivery.distribution import DeliveryCosts
-from pubsub_cluster.tuner.constants import DELIVERY_MEASURE_MODULE, Measurement
+from pubsub_cluster.shm.entry_points import DELIVERY_MEASURE_MODULE
+from pubsub_cluster.tuner.constants import Measurement
 
 
 def test_costs_are_complete() -> None:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from strategies import events as any_events
 from strategies import expressions as any_expressions
 
+from pubsub_cluster.algorithms.engine_plugin import MatcherEngine
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.engine_language import check_stored, limits_of, reader_of
 from pubsub_cluster.coordinator.registry import Registry
@@ -26,7 +27,6 @@ from pubsub_cluster.language.normal_truth import form_holds
 from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
-from pubsub_cluster.workers.matcher_engine import MatcherEngine
 from pubsub_cluster.workers.visible import Visibility
 
 SCHEMA = Schema.from_json(

@@ -36,12 +36,11 @@ FOLDERS = (
 MAY_IMPORT = {
     "language": set(),
     "shm": {"language"},
-    "workers": {"language", "shm", "algorithms.registry"},
+    "workers": {"language", "shm"},
     "tuner": {"language", "shm"},
     "coordinator": {
         "language",
         "shm",
-        "algorithms.registry",
         "workers.messages",
         "workers.retained_messages",
         "tuner.grid",
@@ -51,7 +50,7 @@ MAY_IMPORT = {
     "sigma_rules": {"language"},
     "logs": {"language", "sigma_rules", "workers.line_sieve", "workers.line_projector"},
     "pipeline": {"language", "shm", "workers", "tuner", "client"},
-    "algorithms": {"language", "workers.kernels", "tuner.s_tree"},
+    "algorithms": {"language", "shm", "workers", "tuner.s_tree"},
     "cli": set(FOLDERS) | {"pubsub_cluster"},
     "benchmarks": set(FOLDERS) | {"pubsub_cluster"},
 }

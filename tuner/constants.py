@@ -17,6 +17,8 @@ import subprocess
 import sys
 from typing import NamedTuple
 
+from pubsub_cluster.shm.entry_points import MEASURE_MODULE
+
 SMALL_TREE_NODES = 1_297
 """Of the tree on which `node_ns` is measured (`workers.measure_tree`)."""
 
@@ -94,8 +96,6 @@ class CostConstants(NamedTuple):
 
 DEFAULT_CONSTANTS = CostConstants()
 
-MEASURE_MODULE = "pubsub_cluster.workers.measure_process"
-DELIVERY_MEASURE_MODULE = "pubsub_cluster.coordinator.delivery.measure"
 """What the ways of delivery cost is measured by whoever delivers."""
 log = logging.getLogger("pubsub_cluster.tuner")
 

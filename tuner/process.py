@@ -25,6 +25,7 @@ from pubsub_cluster.language.payload_slice import slice_payload
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue_store import rows_for
+from pubsub_cluster.shm.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.layout import attach_layout, layout_lengths, move_layout
 from pubsub_cluster.shm.lifeline import SYSTEM_TURN_US, gently, leave, take_turns, tie_to_parent
@@ -35,7 +36,6 @@ from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.constants import (
     DEFAULT_CONSTANTS,
-    DELIVERY_MEASURE_MODULE,
     CostConstants,
     Measurement,
 )

@@ -12,11 +12,12 @@ from typing import Any
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.counters import CounterWriter
+from pubsub_cluster.shm.entry_points import engine_plugin
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.layout import attach_layout
 from pubsub_cluster.shm.lifeline import gently
@@ -28,7 +29,6 @@ from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.catalogues import Catalogues
 from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine, MatchResult
 from pubsub_cluster.workers.pages import PageSpan, cut_pages
-from pubsub_cluster.workers.process import HEARTBEAT_S, error_body, now_us
 from pubsub_cluster.workers.state import (
     Action,
     Configure,
@@ -47,6 +47,7 @@ LOOKUPS_TOLD_MAX = 256
 OBSERVE_INTERVAL_US = 1_000_000
 COUNT_INTERVAL_US = 10_000
 OBSERVED_EVENTS = 16
+HEARTBEAT_S = 1.0
 log = logging.getLogger("pubsub_cluster.worker")
 
 
@@ -277,6 +278,18 @@ class WorkerLoop:
 def _engine(catalogue: CatalogueReader, schema: Schema, limits: Limits, name: str) -> MatchEngine:
     if name == "layout":
         return MatchEngine(catalogue, schema, limits)
-    from pubsub_cluster.workers.matcher_engine import MatcherEngine  # with every matcher's kernels
+    engine: MatchEngine = engine_plugin().MatcherEngine(catalogue, schema, limits, name)
+    return engine
 
-    return MatcherEngine(catalogue, schema, limits, name)
+
+def now_us() -> int:
+    """Return a monotonic time in microseconds."""
+    return time.perf_counter_ns() // 1_000
+
+
+def error_body(error: Exception) -> dict[str, Any]:
+    """Return any error as a dictionary for the wire."""
+    if isinstance(error, PubSubError):
+        return error.to_dict()
+    remedy = "This is a defect: report it with the worker's log."
+    return ClusterError("the worker failed", seen=repr(error), remedy=remedy).to_dict()

@@ -27,7 +27,7 @@ class Hello(msgspec.Struct, tag="hello", frozen=True):
 class Setup(msgspec.Struct, tag="setup", frozen=True):
     """Coordinator: the segments to map and the place in the cluster.
 
-    An `engine` other than ``layout`` is a matcher's name (`workers.matcher_engine`).
+    An `engine` other than ``layout`` is a matcher's name (`algorithms.engine_plugin`).
     """
 
     shard_idx: int

@@ -10,12 +10,9 @@ from __future__ import annotations
 import argparse
 import importlib
 import logging
-import time
-from typing import Any
 
 from pubsub_cluster.shm.lifeline import SHORT_TURN_US, gently, leave, pin_to, take_turns, tie_to_parent
 
-HEARTBEAT_S = 1.0
 log = logging.getLogger("pubsub_cluster.worker")
 
 
@@ -40,21 +37,6 @@ def main(argv: list[str] | None = None) -> int:
     from pubsub_cluster.workers.loop import WorkerLoop
 
     return WorkerLoop(options.endpoint, options.worker, pinned, options.gently).run()
-
-
-def now_us() -> int:
-    """Return a monotonic time in microseconds."""
-    return time.perf_counter_ns() // 1_000
-
-
-def error_body(error: Exception) -> dict[str, Any]:
-    """Return any error as a dictionary for the wire."""
-    from pubsub_cluster.language.errors import ClusterError, PubSubError
-
-    if isinstance(error, PubSubError):
-        return error.to_dict()
-    remedy = "This is a defect: report it with the worker's log."
-    return ClusterError("the worker failed", seen=repr(error), remedy=remedy).to_dict()
 
 
 if __name__ == "__main__":

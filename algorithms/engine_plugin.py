@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.registry import make_matcher
+from pubsub_cluster.algorithms.registry import MATCHERS, make_matcher
 from pubsub_cluster.language.batch import payload_from_dicts
 from pubsub_cluster.language.denormalise import expression_of
 from pubsub_cluster.language.expression import Expression
@@ -27,6 +27,8 @@ from pubsub_cluster.workers.engine import MatchEngine, MatchResult
 from pubsub_cluster.workers.kernels._jit import compile_together
 from pubsub_cluster.workers.pairs import too_many_matches
 from pubsub_cluster.workers.warm_up import one_event_payloads
+
+__all__ = ["MATCHERS", "MatcherEngine", "make_matcher"]  # see `shm.entry_points.engine_plugin`
 
 BUILD_ROWS_MIN = 1_000
 """New rows, at least as many as are held, for which the matcher is built anew: some insert slowly."""
