@@ -19,10 +19,10 @@ from pathlib import Path
 import orjson
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
+from pubsub_cluster.benchmarks.flights.dataset import read_flights
+from pubsub_cluster.benchmarks.flights.stream import publish_flights
 from pubsub_cluster.benchmarks.record import Figure, write
-from pubsub_cluster.cli.demo.alerts import draw_alerts
-from pubsub_cluster.cli.demo.flights import read_flights
-from pubsub_cluster.cli.demo.stream import publish_flights
 
 ALERTS, SEED, SHARDS = 200_000, 1, 2
 IMPORT_RUNS, START_RUNS, STREAM_RUNS = 7, 3, 2

@@ -28,13 +28,13 @@ from pubsub_cluster.benchmarks.cluster_level import (
     settle,
 )
 from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.suite import CSV, FIGURE, TARGETS, UNIT
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.coordinator.store import ChangeStore
 from pubsub_cluster.language.subscription import DEFAULT_OWNER
 from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
 
-FIGURE, UNIT = "memory of everything", "bytes/subscription"
 GROUP = 2_000
 GROUPS_WAITING_MAX = 64
 START_TIMEOUT_S = 3_600.0
@@ -133,8 +133,6 @@ def main() -> int:
     arguments = parser.parse_args()
     found = measure(arguments.workload, arguments.subscriptions)
     if arguments.keep:
-        from pubsub_cluster.benchmarks.suite import CSV, TARGETS
-
         key = (arguments.workload, arguments.subscriptions)
         figure = Figure(
             FIGURE,

@@ -15,12 +15,12 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from pubsub_cluster.benchmarks.memory import FIGURE, UNIT
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 
 CSV = "engine"
 MOST_SECONDS = 3_600
+FIGURE, UNIT = "memory of everything", "bytes/subscription"
 MEMORY_MODULE = "pubsub_cluster.benchmarks.memory"
 
 

@@ -1,7 +1,7 @@
 """The worked example: a year of flights from New York, five raw tables to one table of events.
 
 Flights are joined with airlines, airports (twice), planes and the weather of the hour, and judged like any
-other raw table. The events are those that the demonstration makes by itself (`cli.demo.flights`), and
+other raw table. The events are those that the demo makes by itself (`benchmarks.flights.dataset`), and
 `event_id` grows along the file of flights.
 """
 

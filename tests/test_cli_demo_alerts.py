@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from demo_flights import invented_flights
 
-from pubsub_cluster.cli.demo import parts
-from pubsub_cluster.cli.demo.alerts import KINDS, Alert, draw_alerts
+from pubsub_cluster.benchmarks.flights import parts
+from pubsub_cluster.benchmarks.flights.alerts import KINDS, Alert, draw_alerts
 from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.normalise import normalise
 

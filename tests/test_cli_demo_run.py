@@ -14,8 +14,9 @@ import pytest
 from click.testing import CliRunner
 from demo_flights import invented_flights
 
-from pubsub_cluster.cli.demo import prepared, run, stream, verify
-from pubsub_cluster.cli.demo.alerts import draw_alerts
+from pubsub_cluster.benchmarks.flights import stream
+from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
+from pubsub_cluster.cli.demo import prepared, run, verify
 from pubsub_cluster.cli.demo.figure import throughput
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Matches

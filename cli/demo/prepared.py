@@ -15,8 +15,8 @@ import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pubsub_cluster.cli.demo.alerts import Alert
-from pubsub_cluster.cli.demo.flights import Flights, flights_of_events
+from pubsub_cluster.benchmarks.flights.alerts import Alert
+from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
 from pubsub_cluster.language.errors import PubSubError
 
 TIMEOUT_S = 600.0

@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.cli.demo import prepared, stream, verify
-from pubsub_cluster.cli.demo.alerts import Alert, draw_alerts
+from pubsub_cluster.benchmarks.flights import stream
+from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
+from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
+from pubsub_cluster.cli.demo import prepared, verify
 from pubsub_cluster.cli.demo.figure import FigureData, draw
-from pubsub_cluster.cli.demo.flights import Flights, read_flights
 from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.progress import Progress
 from pubsub_cluster.cli.render import counted

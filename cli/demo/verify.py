@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.cli.demo.alerts import Alert
-from pubsub_cluster.cli.demo.flights import Flights
+from pubsub_cluster.benchmarks.flights.alerts import Alert
+from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema

@@ -13,7 +13,7 @@ from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted
 
 if TYPE_CHECKING:
-    from pubsub_cluster.cli.demo.alerts import Alert
+    from pubsub_cluster.benchmarks.flights.alerts import Alert
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.pipeline.raw import BadFile
 
@@ -208,8 +208,8 @@ def flights(
 
 def _prepare_alerts(spark: Any, output: str, count: int, seed: int, overwrite: bool, stages: Stages) -> Any:
     """Draw alerts from the events that have been written, and prepare them."""
-    from pubsub_cluster.cli.demo.alerts import draw_alerts
-    from pubsub_cluster.cli.demo.flights import flights_of_events
+    from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
+    from pubsub_cluster.benchmarks.flights.dataset import flights_of_events
     from pubsub_cluster.pipeline.flight_tables import flights_schema
     from pubsub_cluster.pipeline.subscriptions import prepare_subscriptions
 

@@ -13,7 +13,7 @@ from demo_flights import invented_flights
 from layout_folders import build_folder
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.cli.demo.alerts import draw_alerts
+from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.naive import NaiveMatcher
 

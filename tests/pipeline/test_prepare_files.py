@@ -171,8 +171,8 @@ def test_commands_say_what_was_rejected_and_why(spark: SparkSession, tmp_path: P
 def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_path: Path) -> None:
     from flight_extract import write_extract
 
-    from pubsub_cluster.cli.demo.alerts import draw_alerts
-    from pubsub_cluster.cli.demo.flights import flights_of_events, read_flights
+    from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
+    from pubsub_cluster.benchmarks.flights.dataset import flights_of_events, read_flights
     from pubsub_cluster.cli.demo.prepared import alerts_of_subscriptions
     from pubsub_cluster.cli.pipeline.prepare import write_alerts
     from pubsub_cluster.pipeline.flight_tables import flights_schema

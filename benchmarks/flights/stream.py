@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.cli.demo.flights import Flights
+from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.language.errors import ClusterError
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.cli.demo.delimited import Coded, as_numbers, read_coded
+from pubsub_cluster.benchmarks.flights.delimited import Coded, as_numbers, read_coded
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.pipeline.flight_tables import FLIGHT_INTEGERS, FLIGHT_TEXTS, JOINS, data_folder
 

@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.cli.demo import parts as p
-from pubsub_cluster.cli.demo.flights import Flights
-from pubsub_cluster.cli.demo.parts import Part
+from pubsub_cluster.benchmarks.flights import parts as p
+from pubsub_cluster.benchmarks.flights.dataset import Flights
+from pubsub_cluster.benchmarks.flights.parts import Part
 
 TWIST_PROBABILITY = 0.2
 COMMON_WORDS = frozenset({"intl", "airport", "international", "regional", "rgnl", "the", "fld", "field"})
