@@ -7,13 +7,18 @@ import time
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.workloads import Workload
+from pubsub_cluster.benchmarks.workloads.rules import I8
 from pubsub_cluster.language.batch import payload_from_columns
 from pubsub_cluster.shm.layout_folder import map_part, open_folder
 from pubsub_cluster.workers.engine import MatchEngine
 
 BATCH = 16_384
 GENERATION = 1
+SEND_CHECKSUMS = "checksums"
 
 
 class BareEngines:
@@ -44,14 +49,18 @@ class BareEngines:
         for pipe in self._pipes:
             pipe.recv()
 
-    def events_per_second(self) -> tuple[float, int]:
-        """Return the rate of all together, and the matches that one of them found."""
+    def events_per_second(self, expected: I8) -> float:
+        """Return the rate of all together, after comparing each one's checksums with `expected`."""
         begin_s = time.perf_counter()
         for pipe in self._pipes:
             pipe.send(None)
-        matches = [pipe.recv() for pipe in self._pipes]
-        assert len(set(matches)) == 1, matches
-        return self._events / (time.perf_counter() - begin_s), matches[0]
+        for pipe in self._pipes:
+            pipe.recv()
+        seconds = time.perf_counter() - begin_s
+        for pipe in self._pipes:
+            pipe.send(SEND_CHECKSUMS)
+            checksums.compare("a bare engine", pipe.recv(), expected)
+        return self._events / seconds
 
     def close(self) -> None:
         """End the processes."""
@@ -71,8 +80,10 @@ def _serve(folder: Path, workload: Workload, event_count: int, pipe: Any) -> Non
         for first in range(0, event_count, BATCH)
     ]
     while True:
-        found = 0
-        for header, buffers, _ in batches:
-            found += len(engine.match_batch(engine.read(header, buffers), GENERATION, counts).rows)
-        pipe.send(found)
-        pipe.recv()
+        found = [
+            engine.match_batch(engine.read(header, buffers), GENERATION, counts)
+            for header, buffers, _ in batches
+        ]
+        pipe.send(None)
+        while pipe.recv() == SEND_CHECKSUMS:
+            pipe.send(np.concatenate([checksums.of_rows(one.event_offsets, one.rows) for one in found]))

@@ -16,7 +16,7 @@ import time
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.measure import WrongAnswer
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules, matching

@@ -31,7 +31,7 @@ import orjson
 import psutil
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks import disk, pauses
+from pubsub_cluster.benchmarks import checksums, disk, pauses
 from pubsub_cluster.benchmarks.changers import (
     LIVE_STEPS,
     POOL,
@@ -41,6 +41,7 @@ from pubsub_cluster.benchmarks.changers import (
     Changers,
     pool,
 )
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import (
     IN_FLIGHT,
     RETUNE_INTERVAL_S,
@@ -50,12 +51,10 @@ from pubsub_cluster.benchmarks.cluster_level import (
     rest,
     settle,
 )
-from pubsub_cluster.benchmarks.measure import WrongAnswer
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import I8, Rules, matching
 from pubsub_cluster.client import Client
-from pubsub_cluster.client.matches import Matches
 
 CSV = "churn"
 RATE = 20_500  # the target and a little: who offers just that measures a few less
@@ -92,7 +91,7 @@ class Publisher:
     batches : list
         Columns of the batches.
     base : list of int64[BATCH]
-        Matches of each event among the first `base_size` handles.
+        Checksum of each event among the first `base_size` handles.
     most : list of int64[BATCH]
         The most matches that there can be beside these.
     base_size : int
@@ -169,10 +168,10 @@ class Publisher:
         WrongAnswer
         """
         event = np.repeat(np.arange(BATCH), matches.counts)
-        counts = np.bincount(event[matches.handles <= self._base_size], minlength=BATCH)
-        if not np.array_equal(counts, self._base[number]):
-            raise WrongAnswer(f"batch {number}: the base's matches are not the right ones")
-        if (matches.counts - self._base[number] > self._most[number]).any():
+        in_base = matches.handles <= self._base_size
+        sums = checksums.of_pairs(event[in_base], matches.handles[in_base] - 1, BATCH)
+        checksums.compare(f"batch {number}", sums, self._base[number])
+        if (matches.counts - checksums.match_counts(sums) > self._most[number]).any():
             raise WrongAnswer(f"batch {number}: matches that cannot be")
 
     def _worker_s(self) -> float:
@@ -216,9 +215,8 @@ def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: 
         note(f"loaded in {found['durable_s']:.1f} s, ready after {found['ready_s']:.1f} s")
         settle(client, slices)
         rest(client)
-        base = [_counts(client.publish(columns)) for columns in batches]
-        for event in range(CHECKED):
-            assert base[0][event] == len(matching(rules, slices[0].value[event]))
+        base = [checksums.of_replies([client.publish(columns)]) for columns in batches]
+        checksums.confirm(base[0], rules, slices[0], CHECKED)
         publisher = Publisher(client, cluster, batches, base, most, rules.size)
         tasks = [
             Changer(str(cluster.data_dir), workload, seed, rate // CLIENTS, f"c{number}.")
@@ -240,13 +238,8 @@ def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: 
         with pauses.happenings(str(cluster.data_dir), workload, seed) as pipe:
             found["pauses"] = pauses.measure_pauses(client, publisher, BATCH, pipe, note)
         for number, columns in enumerate(batches):  # everything that came has gone
-            assert np.array_equal(_counts(client.publish(columns)), base[number])
+            assert np.array_equal(checksums.of_replies([client.publish(columns)]), base[number])
     return found
-
-
-def _counts(matches: Matches) -> I8:
-    assert matches.counts is not None
-    return matches.counts
 
 
 def _coordinator_time(cluster: Cluster, client: Client, seconds: float) -> dict[str, Any]:

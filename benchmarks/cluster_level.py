@@ -22,8 +22,9 @@ import numpy as np
 import psutil
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelsAtOnce
-from pubsub_cluster.benchmarks.measure import Run, interleaved, ratio
+from pubsub_cluster.benchmarks.measure import Answer, Run, interleaved, ratio
 from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules
 from pubsub_cluster.client.calls import PENDING_MAX
 from pubsub_cluster.language.errors import PubSubError
@@ -81,12 +82,10 @@ class ClusterRun:
         self._client = client
         self._batches = [events.columns() for events in batches]
 
-    def run(self) -> I8:
-        """Publish all batches; return the matches of each event."""
-        found = [
-            matches.counts for matches in self._client.publish_stream(self._batches, in_flight=IN_FLIGHT)
-        ]
-        return np.concatenate(found)
+    def run(self) -> Answer:
+        """Publish all batches."""
+        replies = list(self._client.publish_stream(self._batches, in_flight=IN_FLIGHT))
+        return lambda: checksums.of_replies(replies)
 
 
 class SinglesRun:
@@ -96,17 +95,17 @@ class SinglesRun:
         self._client = client
         self._events = [[event] for event in events.dictionaries()]
 
-    def run(self) -> I8:
-        """Publish all events, one per batch; return the matches of each."""
-        stream = self._client.publish_stream(self._events, in_flight=SINGLES_IN_FLIGHT)
-        return np.concatenate([matches.counts for matches in stream])
+    def run(self) -> Answer:
+        """Publish all events, one per batch."""
+        replies = list(self._client.publish_stream(self._events, in_flight=SINGLES_IN_FLIGHT))
+        return lambda: checksums.of_replies(replies)
 
 
 def run_cluster(
     rules: Rules,
     batches: list[Events],
     kernel: Run,
-    counts: I8,
+    sums: I8,
     *,
     shards: int,
     replicas: int,
@@ -122,8 +121,8 @@ def run_cluster(
         What is published; all events of the workload.
     kernel : Run
         The kernel on the same batches: as many at once as there are workers, for the ratio.
-    counts : int64[n]
-        Right number of matches of each event.
+    sums : int64[n]
+        Expected checksum of each event.
     shards, replicas, passes : int
     note : callable
     """
@@ -152,14 +151,14 @@ def run_cluster(
         name = f"cluster, {shards} x {replicas}"
         rest(client)
         runs: dict[str, Run] = {"kernels": kernels, name: ClusterRun(client, batches * PASS_REPEATS)}
-        expected = {"kernels": np.tile(counts, workers * PASS_REPEATS), name: np.tile(counts, PASS_REPEATS)}
+        expected = {"kernels": np.tile(sums, workers * PASS_REPEATS), name: np.tile(sums, PASS_REPEATS)}
         timings = interleaved(runs, expected, passes)
         found = ratio(timings["kernels"], timings[name])
         single_events = batches[0].slice(0, min(batches[0].size, 1_000))
-        single_counts = {"singles": counts[: single_events.size]}
-        singles = interleaved({"singles": SinglesRun(client, single_events)}, single_counts, passes)
+        single_sums = {"singles": sums[: single_events.size]}
+        singles = interleaved({"singles": SinglesRun(client, single_events)}, single_sums, passes)
         latency_us = [
-            np.percentile(latencies(client, batches[0], counts, SINGLE_RATE, SINGLE_SECONDS), (50, 99))
+            np.percentile(latencies(client, batches[0], sums, SINGLE_RATE, SINGLE_SECONDS), (50, 99))
             for _ in range(passes)
         ]
         rest(client)
@@ -169,13 +168,16 @@ def run_cluster(
             "replicas": replicas,
             "load_per_second": rules.size / load_s,
             "generation_s": build_s,
-            "us_per_event": timings[name].best,
+            "us_per_event": timings[name].median,
             "us_per_event_spread": timings[name].spread,
-            "events_per_second": 1e6 / timings[name].best,
-            "kernels_events_per_second": 1e6 / timings["kernels"].best,
+            "events_per_second": 1e6 / timings[name].median,
+            "kernels_events_per_second": 1e6 / timings["kernels"].median,
             "share_of_kernels": 1.0 / found[0],
             "share_of_kernels_spread": [1.0 / found[2], 1.0 / found[1]],
-            "single_events_per_second": 1e6 / singles["singles"].best,
+            "single_events_per_second": 1e6 / singles["singles"].median,
+            "events_per_second_spread": timings[name].rate_spread,
+            "kernels_events_per_second_spread": timings["kernels"].rate_spread,
+            "single_events_per_second_spread": singles["singles"].rate_spread,
             "single_rate": SINGLE_RATE,
             **_latency_figures(np.array(latency_us)),
             "bytes_per_subscription": used / rules.size,
@@ -231,7 +233,7 @@ def is_at_work(status: dict[str, Any]) -> bool:
     return status["tuner"]["building"] is not None or durable["working_on"] is not None or epochs["busy"]
 
 
-def latencies(client: Any, events: Events, counts: I8, rate: float, seconds: float) -> Any:
+def latencies(client: Any, events: Events, sums: I8, rate: float, seconds: float) -> Any:
     """Send single events on a schedule; return microseconds from the intended moment to the answer.
 
     The loop is open: an event leaves at its moment, however many are unanswered, and a late one together
@@ -242,8 +244,8 @@ def latencies(client: Any, events: Events, counts: I8, rate: float, seconds: flo
     client : Client
     events : Events
         In turn.
-    counts : int64[n]
-        Right number of matches of each event.
+    sums : int64[n]
+        Expected checksum of each event.
     rate, seconds : float
         Events per second, and for how long.
     """
@@ -259,10 +261,10 @@ def latencies(client: Any, events: Events, counts: I8, rate: float, seconds: flo
             client.receive(start + len(sent) / rate - now)
         while not all(pending.done for pending in sent[-PENDING_MAX:]):  # before any is read: that takes time
             client.receive(1.0)
+    replies = [pending.result() for pending in sent]
+    checksums.compare("single events", checksums.of_replies(replies), np.resize(sums[: len(singles)], total))
     found = np.empty(total)
     for number, pending in enumerate(sent):
-        matches = pending.result()
-        assert matches.match_count == counts[number % len(singles)], "a single event's matches differ"
         found[number] = (pending.answered_at_s - start - number / rate) * 1e6
     return found
 

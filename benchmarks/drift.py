@@ -22,9 +22,10 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import GENERATION, SAMPLE_BATCH, SAMPLE_EVENTS, WIDE, KernelRun, Loaded
-from pubsub_cluster.benchmarks.measure import Run, interleaved
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved
+from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.workloads.drift import (
     ATTRIBUTES,
     DOMAIN,
@@ -34,7 +35,7 @@ from pubsub_cluster.benchmarks.workloads.drift import (
     PREDICATES,
     Drift,
 )
-from pubsub_cluster.benchmarks.workloads.rules import I8, Events, expected_counts
+from pubsub_cluster.benchmarks.workloads.rules import I8, Events
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.builder import build_layout
@@ -59,7 +60,7 @@ class Hour(NamedTuple):
 
     Attributes
     ----------
-    us_per_event : dict of str to float
+    timings : dict of str to Timing
         Of each strategy.
     table_count : dict of str to int
     maintenance_s : float
@@ -68,15 +69,19 @@ class Hour(NamedTuple):
         The longest tick since the hour before.
     """
 
-    us_per_event: dict[str, float]
+    timings: dict[str, Timing]
     table_count: dict[str, int]
     maintenance_s: float
     worst_s: float
 
     def throughput(self, strategy: str) -> float:
-        """Return events per second; what maintenance takes is left out of the time of the dynamic one."""
+        """Return the median of `rates`."""
+        return float(np.median(self.rates(strategy)))
+
+    def rates(self, strategy: str) -> list[float]:
+        """Return events per second of each pass; the dynamic strategy loses the time of its maintenance."""
         left_s = 1.0 - (self.maintenance_s if strategy == DYNAMIC else 0.0)
-        return 1e6 * max(left_s, 0.0) / self.us_per_event[strategy]
+        return [1e6 * max(left_s, 0.0) / us for us in self.timings[strategy].us_per_event]
 
 
 class Live:
@@ -205,7 +210,7 @@ def measure(
     events: int,
     passes: int,
     constants: CostConstants,
-) -> tuple[dict[str, float], dict[str, Tables]]:
+) -> tuple[dict[str, Timing], dict[str, Tables]]:
     """Time the kernel with each strategy's tables; return microseconds per event and the tables."""
     is_new = hour > OLD_H
     moment = Moment(workload, workload.inserted(hour * HOUR_S), sample_of(workload, hour))
@@ -213,12 +218,11 @@ def measure(
     batches = [drawn.slice(first, first + BATCH) for first in range(0, events, BATCH)]
     loaded = {name: moment.load(mine, constants) for name, mine in tables.items()}
     runs: dict[str, Run] = {name: KernelRun(mine, batches) for name, mine in loaded.items()}
-    counts = runs[REBUILT].run()
-    expected = expected_counts(moment.rules, drawn, CHECKED)
-    assert counts[: len(expected)].tolist() == expected.tolist(), "brute force disagrees"
-    timings = interleaved(runs, dict.fromkeys(runs, counts), passes)
+    sums = runs[REBUILT].run()()
+    checksums.confirm(sums, moment.rules, drawn, CHECKED)
+    timings = interleaved(runs, dict.fromkeys(runs, sums), passes)
     found = {name: moment.tables_of(mine) for name, mine in loaded.items()}
-    return {name: timing.best for name, timing in timings.items()}, found
+    return timings, found
 
 
 def sample_of(workload: Drift, hour: int) -> Events:
@@ -262,7 +266,7 @@ def _live_through(live: Live, hour: int, workload: Drift, tick_s: int) -> tuple[
 
 def _tell(workload: Drift, hour: int, seen: Hour, live: Live) -> None:
     times = ", ".join(
-        f"{name} {seen.us_per_event[name]:.3f} us ({seen.table_count[name]} tables)" for name in STRATEGIES
+        f"{name} {seen.timings[name].median:.3f} us ({seen.table_count[name]} tables)" for name in STRATEGIES
     )
     sys.stdout.write(
         f"{workload.name} {workload.subscriptions} h{hour}: {times}; "
@@ -276,14 +280,19 @@ def figures_of(workload: Drift, hours: list[Hour], decisions: list[tuple[float, 
     """Return the figures of a run: hour by hour, and windows of two hours compared as the report does."""
     found: list[Figure] = []
 
-    def add(figure: str, value: float, unit: str, target: str = "") -> None:
+    def add(figure: str, value: float, unit: str, target: str = "", spread: str = "") -> None:
         found.append(
-            Figure(figure, value, unit, target, "", workload.seed, workload.name, workload.subscriptions)
+            Figure(figure, value, unit, target, spread, workload.seed, workload.name, workload.subscriptions)
         )
 
     for hour, seen in enumerate(hours):
         for name in STRATEGIES:
-            add(f"throughput, {name}, hour {hour}", seen.throughput(name), "events/s")
+            add(
+                f"throughput, {name}, hour {hour}",
+                seen.throughput(name),
+                "events/s",
+                spread=range_of(seen.rates(name)),
+            )
             add(f"tables, {name}, hour {hour}", seen.table_count[name], "")
         add(f"maintenance, hour {hour}", seen.maintenance_s, "s per second")
     first = {name: _mean(hours[: WINDOW_H + 1], name) for name in STRATEGIES}

@@ -4,7 +4,7 @@
 
 Alerts mix equality, ranges, `in`, and one in five has a NOT or an OR; events have 20 text and 12 number
 columns. Matches of a few events are compared with the naive matcher before anything is timed. Times are the
-best of five passes, in microseconds per event; nothing is asserted about them.
+median of five passes, in microseconds per event; nothing is asserted about them.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import time
 
 import numpy as np
 
+from pubsub_cluster.benchmarks.record import range_of
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.naive import holds
@@ -128,14 +129,14 @@ def make_events(rng: np.random.Generator, event_count: int) -> RawBatch:
     return RawBatch(event_count, attributes, {})
 
 
-def best_us(run: object, event_count: int, passes: int = 5) -> float:
-    """Return the best time per event of a callable, microseconds."""
+def median_us(run: object, event_count: int, passes: int = 5) -> str:
+    """Return the median time per event of a callable, with its range."""
     times = []
     for _ in range(passes):
         started_ns = time.perf_counter_ns()
         run()  # type: ignore[operator]
-        times.append(time.perf_counter_ns() - started_ns)
-    return min(times) / 1_000 / event_count
+        times.append((time.perf_counter_ns() - started_ns) / 1_000 / event_count)
+    return f"{np.median(times):.2f} us ({range_of(times)})"
 
 
 def main() -> None:
@@ -170,13 +171,13 @@ def main() -> None:
 
     base = engine._generations[1].base
     encoded = base.encode(raw)
-    encode_us = best_us(lambda: base.encode(raw), arguments.events)
-    match_us = best_us(lambda: base.match(encoded, 1 << 30), arguments.events)
-    whole_us = best_us(lambda: engine.match(raw, 1, counts), arguments.events)
+    encode_us = median_us(lambda: base.encode(raw), arguments.events)
+    match_us = median_us(lambda: base.match(encoded, 1 << 30), arguments.events)
+    whole_us = median_us(lambda: engine.match(raw, 1, counts), arguments.events)
     size_mib = layout.size_bytes / 2**20
     print(f"{arguments.subscriptions} subscriptions, layout {size_mib:.1f} MiB, build {build_s:.2f} s")
     print(f"{len(result.rows) / arguments.events:.1f} matches per event, {arguments.checked} events checked")
-    print(f"encode {encode_us:.2f} us, match {match_us:.2f} us, whole {whole_us:.2f} us per event")
+    print(f"encode {encode_us}, match {match_us}, whole {whole_us} per event")
 
 
 if __name__ == "__main__":

@@ -11,10 +11,10 @@ from __future__ import annotations
 import json
 import sys
 
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.engines.propagation import Propagation
 from pubsub_cluster.benchmarks.runner import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import expected_counts
 
 CHECKED = 20
 SEED = 1
@@ -25,9 +25,9 @@ def freeze(name: str, subscriptions: int, event_count: int) -> int:
     workload = WORKLOADS[name].make(subscriptions=subscriptions, seed=SEED)
     rules, events = workload.rules(), workload.events(event_count)
     sample = workload.events(SAMPLE_EVENTS, first=SAMPLE_FIRST)
-    counts = Propagation(rules, sample, True).match(events)
-    truth = expected_counts(rules, events, CHECKED)
-    assert counts[: len(truth)].tolist() == truth.tolist(), "brute force disagrees"
+    sums = Propagation(rules, sample, True).match(events)
+    checksums.confirm(sums, rules, events, CHECKED)
+    counts = checksums.match_counts(sums)
     known = json.loads(FROZEN.read_text()) if FROZEN.exists() else {}
     known[frozen_key(workload, event_count)] = int(counts.sum())
     FROZEN.write_text(json.dumps(dict(sorted(known.items())), indent=1) + "\n")

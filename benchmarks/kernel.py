@@ -12,10 +12,10 @@ import argparse
 import sys
 import time
 
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
 from pubsub_cluster.benchmarks.measure import Run, interleaved
 from pubsub_cluster.benchmarks.workloads import papers
-from pubsub_cluster.benchmarks.workloads.rules import expected_counts
 
 BATCH = 1_000
 
@@ -39,13 +39,12 @@ def main() -> int:
     if arguments.engine:
         runs["engine"] = PayloadRun(loaded, batches, "columns")
     begin = time.perf_counter()
-    counts = runs["kernel"].run()
+    sums = runs["kernel"].run()()
     first_s = time.perf_counter() - begin
-    expected = expected_counts(rules, events, arguments.checked)
-    assert counts[: len(expected)].tolist() == expected.tolist(), "brute force disagrees"
-    timings = interleaved(runs, dict.fromkeys(runs, counts), arguments.passes)
+    checksums.confirm(sums, rules, events, arguments.checked)
+    timings = interleaved(runs, dict.fromkeys(runs, sums), arguments.passes)
     for name, timing in timings.items():
-        sys.stdout.write(f"{workload.name} {rules.size} {name}: {timing.best:.3f} us/event")
+        sys.stdout.write(f"{workload.name} {rules.size} {name}: {timing.median:.3f} us/event")
         sys.stdout.write(f" ({timing.spread}), {timing.matches} matches\n")
     sys.stdout.write(
         f"index {loaded.index_bytes / rules.size:.1f} bytes/subscription, load {loaded.load_s:.1f} s, "

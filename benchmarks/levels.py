@@ -2,7 +2,7 @@
 
 Kernel: labels in, layout rows out. Engine: a payload of columns or JSON in, catalogue rows out, encoding
 included. Cluster: see `benchmarks.cluster_level`. Every layout is what the production tuner chose and the
-production builder built. Every timed pass compares its number of matches per event with the expected one.
+production builder built. Every timed pass is checked for which subscriptions each event matched.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 import msgspec
 import numpy as np
 
-from pubsub_cluster.benchmarks.measure import PeakMemory, Run
+from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.measure import Answer, PeakMemory, Run
 from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules
 from pubsub_cluster.language.batch import check_payload, payload_from_columns, payload_from_json
 from pubsub_cluster.language.limits import Limits
@@ -134,10 +135,14 @@ class KernelRun:
         """Return what the first batch takes."""
         return self._base.observe(self.batches[0], self.batches[0].event_count)
 
-    def run(self) -> I8:
-        """Match all batches; return the matches of each event."""
-        found = [self._base.match(batch, MATCHES_MAX, self._prefetch)[0] for batch in self.batches]
-        return np.concatenate([np.diff(start) for start in found])
+    def run(self) -> Answer:
+        """Match all batches."""
+        found = []
+        for batch in self.batches:
+            start, rows = self._base.match(batch, MATCHES_MAX, self._prefetch)
+            found.append((start, rows.copy()))  # the next call overwrites them
+        numbers = self._base.row_catalogue
+        return lambda: np.concatenate([checksums.of_rows(start, numbers[rows]) for start, rows in found])
 
 
 class PayloadRun:
@@ -161,14 +166,15 @@ class PayloadRun:
             check_payload(made.header, made.buffers, WIDE)
             self._payloads.append((made.header, [memoryview(buffer) for buffer in made.buffers]))
 
-    def run(self) -> I8:
-        """Match all batches; return the matches of each event."""
+    def run(self) -> Answer:
+        """Match all batches."""
         engine, counts = self._loaded.engine, self._loaded.counts
         found = []
         for header, buffers in self._payloads:
             batch = engine.read(header, buffers)
-            found.append(np.diff(engine.match_batch(batch, GENERATION, counts).event_offsets))
-        return np.concatenate(found)
+            result = engine.match_batch(batch, GENERATION, counts)
+            found.append((result.event_offsets, result.rows))
+        return lambda: np.concatenate([checksums.of_rows(*one) for one in found])
 
 
 class KernelsAtOnce:
@@ -199,12 +205,20 @@ class KernelsAtOnce:
             self._pipes.append(mine)
             self._processes[-1].start()
 
-    def run(self) -> I8:
-        """Match all batches in every process; return the matches of each event, one process after another."""
+    def run(self) -> Answer:
+        """Match all batches in every process; the answer must be called once before the next run."""
         for pipe in self._pipes:
             pipe.send(None)
         mine = _repeated(self._kernel, self._repeats)
-        return np.concatenate([mine, *(pipe.recv() for pipe in self._pipes)])
+        for pipe in self._pipes:
+            pipe.recv()
+
+        def answer() -> I8:
+            for pipe in self._pipes:
+                pipe.send(None)
+            return np.concatenate([mine(), *(pipe.recv() for pipe in self._pipes)])
+
+        return answer
 
     def close(self) -> None:
         """End the other processes."""
@@ -213,11 +227,16 @@ class KernelsAtOnce:
             process.join()
 
 
-def _repeated(kernel: Run, repeats: int) -> I8:
-    return np.concatenate([kernel.run() for _ in range(repeats)])
+def _repeated(kernel: Run, repeats: int) -> Answer:
+    answers = [kernel.run() for _ in range(repeats)]
+    return lambda: np.concatenate([answer() for answer in answers])
 
 
 def _run_when_asked(kernel: Run, repeats: int, pipe: Any) -> None:
     while True:
         pipe.recv()
-        pipe.send(_repeated(kernel, repeats))
+        answer = _repeated(kernel, repeats)
+        pipe.send(None)
+        pipe.recv()
+        pipe.send(answer())
+        del answer

@@ -2,8 +2,8 @@
 
     python -m pubsub_cluster.benchmarks.main_job
 
-Answers are checked inside the timed passes: the number of matches of all flights is asserted against that of
-an independent run of the demonstration with the same seed, which itself is checked against the naive matcher.
+Every stream must match the same alerts for each flight, and the naive matcher confirms a sample of flights.
+The total must equal that of an independent run of the demonstration with the same seed.
 Needs the `demo` extra. Takes about five minutes; leave the machine alone meanwhile.
 """
 
@@ -19,13 +19,18 @@ from pathlib import Path
 import orjson
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import read_flights
 from pubsub_cluster.benchmarks.flights.stream import publish_flights
 from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.language.json_form import expression_from_json
+from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.naive import NaiveMatcher
 
 ALERTS, SEED, SHARDS = 200_000, 1, 2
-IMPORT_RUNS, START_RUNS, STREAM_RUNS = 7, 3, 2
+IMPORT_RUNS, START_RUNS, STREAM_RUNS = 7, 3, 3
+CHECKED_FLIGHTS = 10
 
 
 def import_seconds() -> list[float]:
@@ -92,11 +97,19 @@ def load_and_match(expected_matches: int) -> tuple[float, list[float]]:
         client.tune_now()
         while client.status()["generation"] == generation or client.status()["delta_rows"]:
             time.sleep(0.05)
-        rates = []
+        rates, answers = [], []
         for _ in range(STREAM_RUNS):
             record = publish_flights(client, control, flights, lambda _: None)
             assert record.match_count == expected_matches, (record.match_count, expected_matches)
             rates.append(record.events_per_second)
+            answers.append(checksums.of_rows(record.all_offsets(), record.all_handles() - 1))
+            checksums.compare("a repeated stream", answers[-1], answers[0])
+    naive = NaiveMatcher()
+    for row, item in enumerate(items):
+        naive.subscribe(str(row), expression_from_json(item["expr"], DEFAULT_LIMITS))
+    sample = list(range(0, len(flights), len(flights) // CHECKED_FLIGHTS))
+    expected = checksums.of_lists([int(row) for row in naive.match(flights.event(at))] for at in sample)
+    checksums.compare("sampled flights", answers[0][sample], expected)
     return len(items) / load_s, rates
 
 
@@ -114,8 +127,8 @@ def main() -> int:
         "main_job",
         [
             Figure("whole demonstration", demo_s, "s", "<= 150", seed=SEED),
-            Figure("flights matched through the client, swaps included", statistics.mean(rates), "flights/s",
-                   ">= 20,000", spread(rates), SEED),
+            Figure("flights matched through the client, swaps included", statistics.median(rates),
+                   "flights/s", ">= 20,000", spread(rates), SEED),
             Figure("flights matched in the demo", outcome["events_per_second"], "flights/s", seed=SEED),
             Figure("matches per flight", outcome["matches"] / outcome["events"], "", "20 to 50", seed=SEED),
             Figure("load, durable", load_rate, "alerts/s", ">= 10,000", seed=SEED),

@@ -1,8 +1,7 @@
 """Timing: passes that check their answer, interleaved, with their spread.
 
-A *run* has a method ``run() -> int64[n]`` that matches all its events and returns the matches of each. What
-is compared runs in one process, pass by pass in turn (A B A B), so that a slow moment of the machine meets
-both; a ratio is taken within each turn, and its spread over the turns is told.
+A *run* matches a fixed list of events. Runs that are compared take turns in one process (A B A B), so that a
+slow moment of the machine affects both. A ratio is taken within each turn; its median and range are reported.
 """
 
 from __future__ import annotations
@@ -10,16 +9,20 @@ from __future__ import annotations
 import gc
 import statistics
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.record import range_of
 from pubsub_cluster.shm.memory import give_back_memory
 
 I8 = npt.NDArray[np.int64]
+Answer = Callable[[], I8]
+"""Returns a pass's checksum for each event. Deferred, so that computing it is not timed."""
 _STATUS, _CLEAR_REFS = Path("/proc/self/status"), Path("/proc/self/clear_refs")
 
 
@@ -60,8 +63,8 @@ def _status_bytes(name: str) -> int:
 class Run(Protocol):
     """Something that matches a fixed list of events."""
 
-    def run(self) -> Any:
-        """Match all events; return the matches of each (int64[n])."""
+    def run(self) -> Answer:
+        """Match all events."""
 
 
 class Timing(NamedTuple):
@@ -82,33 +85,29 @@ class Timing(NamedTuple):
     matches: int
 
     @property
-    def best(self) -> float:
-        """The fastest pass: what the machine can do when it is left alone."""
-        return min(self.us_per_event)
-
-    @property
     def median(self) -> float:
         """The middle pass."""
         return statistics.median(self.us_per_event)
 
     @property
+    def rate_spread(self) -> str:
+        """Events per second of the slowest and fastest pass."""
+        return range_of([1e6 / us for us in self.us_per_event])
+
+    @property
     def spread(self) -> str:
-        """Slowest and fastest pass."""
+        """Fastest and slowest pass."""
         return f"{min(self.us_per_event):.3g} to {max(self.us_per_event):.3g}"
 
 
-class WrongAnswer(AssertionError):
-    """A timed pass gave another number of matches than expected."""
-
-
 def interleaved(runs: Mapping[str, Run], expected: Mapping[str, I8], passes: int) -> dict[str, Timing]:
-    """Time runs in turn; the matches of every pass are compared with `expected` inside it.
+    """Time runs in turn; the matches of every pass are compared with `expected`.
 
     Parameters
     ----------
     runs : mapping of str to Run
     expected : mapping of str to int64[n]
-        Matches of each event, for each run (a rival may take fewer events).
+        Checksum of each event, for each run (a rival may take fewer events).
     passes : int
         Turns; one more is made before them and not counted.
 
@@ -121,15 +120,14 @@ def interleaved(runs: Mapping[str, Run], expected: Mapping[str, I8], passes: int
         for name, run in runs.items():
             gc.collect()
             begin = time.perf_counter_ns()
-            counts = run.run()
-            right = np.array_equal(counts, expected[name])
+            answer = run.run()
             elapsed_ns = time.perf_counter_ns() - begin
-            if not right:
-                raise WrongAnswer(_difference(name, counts, expected[name]))
+            checksums.compare(name, answer(), expected[name])
+            del answer  # or the next run would be timed freeing it
             if turn:
                 times[name].append(elapsed_ns / 1_000 / len(expected[name]))
     return {
-        name: Timing(tuple(found), len(expected[name]), int(expected[name].sum()))
+        name: Timing(tuple(found), len(expected[name]), int(checksums.match_counts(expected[name]).sum()))
         for name, found in times.items()
     }
 
@@ -138,10 +136,3 @@ def ratio(base: Timing, other: Timing) -> tuple[float, float, float]:
     """Return how many times slower `other` is: median over the turns, least and most."""
     turns = [b / a for a, b in zip(base.us_per_event, other.us_per_event, strict=True)]
     return statistics.median(turns), min(turns), max(turns)
-
-
-def _difference(name: str, counts: I8, expected: I8) -> str:
-    if len(counts) != len(expected):
-        return f"{name}: {len(counts)} events answered of {len(expected)}"
-    first = int(np.flatnonzero(np.asarray(counts) != expected)[0])
-    return f"{name}: event {first} has {counts[first]} matches, not {expected[first]}"

@@ -21,15 +21,17 @@ from typing import Any
 
 import numpy as np
 import psutil
+import pyarrow.parquet as pq
 
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.bare_engines import BareEngines
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.first_task import first_task_s
 from pubsub_cluster.benchmarks.levels import load
-from pubsub_cluster.benchmarks.measure import WrongAnswer
 from pubsub_cluster.benchmarks.pipeline_statistics import check, write_events
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import I8, expected_counts
+from pubsub_cluster.benchmarks.workloads.rules import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.match import match_events, match_files
 from pubsub_cluster.pipeline.results import write_result
@@ -120,26 +122,29 @@ class Jobs:
         begin_s = time.perf_counter()
         summary = write_result(job(), self._work / "matches")
         elapsed_s = time.perf_counter() - begin_s
-        if summary["matches"] != self._expected[events] or summary["rejects"]:
-            raise WrongAnswer(f"{summary} instead of {self._expected[events]} matches")
+        if summary["rejects"]:
+            raise WrongAnswer(f"events were rejected: {summary}")
+        sums = np.zeros(events, np.int64)
+        for path in (self._work / "matches" / "outcome=match").glob("*.parquet"):
+            table = pq.read_table(path, columns=["event_id", "handle"])
+            sums += checksums.of_pairs(table["event_id"].to_numpy(), table["handle"].to_numpy() - 1, events)
+        checksums.compare("the written matches", sums, self._expected[:events])
         return elapsed_s
 
 
 def expected_matches(workload: Workload, events: int) -> I8:
-    """Return how many matches the first so many events have (int64[events + 1]), from one engine.
+    """Return the checksum of each event, from one engine.
 
     Brute force on the first events stands behind it.
     """
     loaded = load(workload.rules(), workload.events(SAMPLE_EVENTS, first=1 << 30))
-    brute = expected_counts(workload.rules(), workload.events(CHECKED), CHECKED)
-    counts = np.zeros(events + 1, np.int64)
+    sums = np.zeros(events, np.int64)
     for first in range(0, events, STEP):
         batch = workload.events(min(STEP, events - first), first)
         result = loaded.engine.match(batch.raw(), GENERATION, loaded.counts)
-        counts[first + 1 : first + 1 + batch.size] = np.diff(result.event_offsets)
-    if counts[1 : CHECKED + 1].tolist() != brute.tolist():
-        raise WrongAnswer("the engine and brute force differ")
-    return np.cumsum(counts)
+        sums[first : first + batch.size] = checksums.of_rows(result.event_offsets, result.rows)
+    checksums.confirm(sums, workload.rules(), workload.events(CHECKED), CHECKED)
+    return sums
 
 
 def measure(work: Path, subscriptions: int, event_count: int, cores: int) -> list[Figure]:
@@ -157,9 +162,10 @@ def measure(work: Path, subscriptions: int, event_count: int, cores: int) -> lis
     try:
         jobs = Jobs(session, work, layout, expected)
         first_s = jobs.files(TINY, 1)
-        again_s = min(jobs.files(TINY, 1) for _ in range(PASSES))
+        repeats = [jobs.files(TINY, 1) for _ in range(PASSES)]
+        again_s = statistics.median(repeats)
         found.append(Figure("first job of a session, beyond what the next one takes", first_s - again_s, "s"))
-        found.append(Figure("smallest job", again_s, "s"))
+        found.append(Figure("smallest job", again_s, "s", "", range_of(repeats)))
         tiny = next(write_events(work, TINY).glob("*.parquet"))
         starts = [first_task_s(layout, tiny) for _ in range(PASSES)]
         spread = f"{min(starts):.3g} to {max(starts):.3g}"
@@ -168,7 +174,7 @@ def measure(work: Path, subscriptions: int, event_count: int, cores: int) -> lis
         rates: dict[str, list[float]] = {"bare": [], "files": [], "DataFrame": []}
         for turn in range(PASSES + 1):
             timed = {
-                "bare": engines.events_per_second()[0],
+                "bare": engines.events_per_second(expected[:BARE_EVENTS]),
                 "files": event_count / jobs.files(event_count),
                 "DataFrame": event_count / jobs.frame(event_count),
             }

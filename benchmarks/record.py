@@ -12,7 +12,7 @@ import importlib.metadata
 import os
 import platform
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -67,6 +67,16 @@ class Figure(NamedTuple):
     seed: int | None = None
     workload: str = ""
     subscriptions: int | None = None
+
+
+def rounded(number: float) -> str:
+    """Return three significant digits, or a whole number from 1,000 on."""
+    return f"{number:,.0f}" if abs(number) >= 999.5 else f"{number:.3g}"
+
+
+def range_of(values: Sequence[float]) -> str:
+    """Return the least and greatest of repeated measurements; empty for a single one."""
+    return f"{rounded(min(values))} to {rounded(max(values))}" if len(values) > 1 else ""
 
 
 def cpu_model() -> str:

@@ -19,15 +19,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-import numpy as np
-
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.churn import BATCH, CSV, load, note
 from pubsub_cluster.benchmarks.cluster_level import RETUNE_INTERVAL_S, rest
-from pubsub_cluster.benchmarks.measure import WrongAnswer
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import I8, matching
+from pubsub_cluster.benchmarks.workloads.rules import I8
 from pubsub_cluster.coordinator.config import ClusterConfig
 
 TARGET = "<= 5"
@@ -41,7 +39,7 @@ CHECKED = 20
 TIMEOUT_S = 120.0
 
 
-def first_answer(cluster: Cluster, columns: Any, counts: I8) -> float:
+def first_answer(cluster: Cluster, columns: Any, sums: I8) -> float:
     """Start a cluster; return the seconds until its first answer.
 
     Raises
@@ -51,10 +49,9 @@ def first_answer(cluster: Cluster, columns: Any, counts: I8) -> float:
     begin = time.perf_counter()
     cluster.start()
     with cluster.client(timeout_s=TIMEOUT_S) as client:
-        found: Any = client.publish(columns, answer="counts").counts
+        reply = client.publish(columns)
         took_s = time.perf_counter() - begin
-    if not np.array_equal(found, counts):
-        raise WrongAnswer("the first answer after a restart is not the one before it")
+    checksums.compare("the first answer after a restart", checksums.of_replies([reply]), sums)
     return took_s
 
 
@@ -80,13 +77,12 @@ def measure(workload: str, subscriptions: int, seed: int = 1) -> dict[str, list[
         with cluster, cluster.client(timeout_s=TIMEOUT_S) as client:
             client.publish(columns)
             load(cluster, client, rules)
-            counts: Any = client.publish(columns).counts
-            for event in range(CHECKED):
-                assert counts[event] == len(matching(rules, events.value[event]))
+            sums = checksums.of_replies([client.publish(columns)])
+            checksums.confirm(sums, rules, events, CHECKED)
 
             def restart(kind: str, end: Callable[[], None]) -> None:
                 end()
-                found[kind].append(first_answer(cluster, columns, counts))
+                found[kind].append(first_answer(cluster, columns, sums))
                 note(f"{KINDS[kind]}: {found[kind][-1]:.2f} s")
 
             restart("loaded", cluster.kill)

@@ -17,9 +17,10 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 import orjson
 
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
+from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.language.batch import Payload, payload_from_columns, payload_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
@@ -43,8 +44,8 @@ def forms(rules: Rules, count: int) -> list[NormalForm]:
     found = []
     for first in range(0, count * rules.clauses_each, rules.clauses_each):
         clauses = [rules.literal[a:b].tolist() for a, b in _ends(rules, first)]
-        used = list(dict.fromkeys(literal >> 1 for clause in clauses for literal in clause))
-        renumbered = [tuple(sorted(2 * used.index(i >> 1) + (i & 1) for i in clause)) for clause in clauses]
+        used = list(dict.fromkeys(literal for clause in clauses for literal in clause))
+        renumbered = [tuple(sorted(2 * used.index(i) for i in clause)) for clause in clauses]
         found.append(NormalForm(tuple(rules.canonical(each) for each in used), tuple(renumbered)))
     return found
 
@@ -78,19 +79,33 @@ def retained(name: str, workload: Workload) -> tuple[RetainedEvents, float]:
     return store, taken_s
 
 
+def _check(rules: Rules, events: Events, answers: list[tuple[int, list[int]]]) -> None:
+    """Compare each subscription's number of matches, and its newest events, with brute force."""
+    expected: list[list[int]] = [[] for _ in answers]
+    for event, values in enumerate(events.value):
+        for row in matching(rules, values):
+            expected[row].append(event)
+    for row, (answer, matched) in enumerate(zip(answers, expected, strict=True)):
+        if answer != (len(matched), matched[-RETAINED_TOLD:]):
+            raise WrongAnswer(f"subscription {row} matched other retained events than brute force finds")
+
+
 def measure(name: str) -> Iterator[Figure]:
     """Yield the figures of one workload, in this process."""
     workload = WORKLOADS[name].make(subscriptions=SUBSCRIPTIONS, seed=1)
     store, taken_s = retained(name, workload)
-    wanted = forms(workload.rules(), SUBSCRIPTIONS)
+    rules = workload.rules()
+    wanted = forms(rules, SUBSCRIPTIONS)
     store.matching(wanted[0], 1, 1, 0)
-    times, found = [], 0
+    times, answers, found = [], [], 0
     for form in wanted:
         begin = time.perf_counter()
         count, told = store.matching(form, 1, 1, RETAINED_TOLD)
         told_as_json(told)
         times.append(1_000 * (time.perf_counter() - begin))
         found += count
+        answers.append((count, [int(one.batch.batch_id) + one.event_idx for one in told]))
+    _check(rules, workload.events(EVENTS), answers)
     shown = "columns" if name in AS_COLUMNS else "JSON"
 
     def figure(what: str, value: float, unit: str, target: str = "") -> Figure:

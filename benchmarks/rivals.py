@@ -16,6 +16,7 @@ from pubsub_cluster.benchmarks.engines.libraries import DuckDb, Mokaccino, RuleE
 from pubsub_cluster.benchmarks.engines.predicates import Unfit
 from pubsub_cluster.benchmarks.engines.propagation import Propagation
 from pubsub_cluster.benchmarks.engines.scan import Scan
+from pubsub_cluster.benchmarks.measure import Answer
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 
 PASS_SECONDS = 0.5
@@ -69,9 +70,10 @@ class RivalRun:
         self.event_count = max(1, min(PASS_EVENTS_MAX, events.size, int(PASS_SECONDS / max(each_s, 1e-7))))
         self._events = events.slice(0, self.event_count)
 
-    def run(self) -> Any:
-        """Match; return the matches of each event."""
-        return self._engine.match(self._events)
+    def run(self) -> Answer:
+        """Match the events of one pass."""
+        sums = self._engine.match(self._events)
+        return lambda: sums
 
 
 def make_rival(name: str, rules: Rules, sample: Events, events: Events) -> RivalRun:

@@ -1,8 +1,8 @@
 """Run one workload: load, check, time interleaved, take the floor, and return one report.
 
-Order of a run: draw, load and build (timed apart), check the kernel's counts by brute force on the first
+Order of a run: draw, load and build (timed apart), check the kernel's matches by brute force on the first
 events and, where known, in total against the frozen number; then everything that is compared takes turns.
-What each rival answers is compared with the checked counts in every pass.
+What each rival answers is compared with the checked matches in every pass.
 """
 
 from __future__ import annotations
@@ -16,13 +16,15 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.engines.memory_floor import Floor, lines_per_event, work_per_event
 from pubsub_cluster.benchmarks.engines.predicates import Unfit
 from pubsub_cluster.benchmarks.levels import KernelRun, Loaded, PayloadRun, load
-from pubsub_cluster.benchmarks.measure import Run, Timing, WrongAnswer, interleaved, ratio
+from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved, ratio
 from pubsub_cluster.benchmarks.rivals import RIVALS, RivalRun, make_rival
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules, expected_counts
+from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules
 
 BATCH = 1_000
 SAMPLE_FIRST = 1 << 30  # the tuner's events are others than the timed ones
@@ -82,26 +84,25 @@ def batches_of(events: Events) -> list[Events]:
     return [events.slice(first, first + BATCH) for first in range(0, events.size, BATCH)]
 
 
-def checked_counts(workload: Workload, rules: Rules, events: Events, run: Run) -> tuple[I8, int]:
-    """Return the matches of each event, and how many events brute force has confirmed.
+def checked_sums(workload: Workload, rules: Rules, events: Events, run: Run) -> tuple[I8, int]:
+    """Return the checksum of each event, and how many events brute force has confirmed.
 
     Raises
     ------
     WrongAnswer
         Brute force or the frozen total says otherwise.
     """
-    counts = np.asarray(run.run())
+    sums = run.run()()
     begin = time.perf_counter()
     checked = 0
     while checked < min(CHECKED_MAX, events.size) and time.perf_counter() - begin < CHECK_SECONDS:
-        truth = int(expected_counts(rules, events.slice(checked, checked + 1), 1)[0])
-        if counts[checked] != truth:
-            raise WrongAnswer(f"event {checked} has {counts[checked]} matches, brute force finds {truth}")
+        checksums.confirm(sums, rules, events, checked + 1, checked)
         checked += 1
+    total = int(checksums.match_counts(sums).sum())
     frozen = frozen_matches(workload, events.size)
-    if frozen is not None and int(counts.sum()) != frozen:
-        raise WrongAnswer(f"{int(counts.sum())} matches in all, the frozen number is {frozen}")
-    return counts, checked
+    if frozen is not None and total != frozen:
+        raise WrongAnswer(f"{total} matches in all, the frozen number is {frozen}")
+    return sums, checked
 
 
 def run_workload(
@@ -131,7 +132,7 @@ def run_workload(
     loaded = load(rules, sample)
     kernel = KernelRun(loaded, batches_of(events))
     begin = time.perf_counter()
-    counts, checked = checked_counts(workload, rules, events, kernel)
+    sums, checked = checked_sums(workload, rules, events, kernel)
     note(f"{checked} events checked by brute force in {time.perf_counter() - begin:.1f} s")
     work = work_per_event(kernel.observe())
     lines = lines_per_event(work)
@@ -142,10 +143,10 @@ def run_workload(
         JSON: PayloadRun(loaded, batches_of(events)[:JSON_BATCHES], "json"),
         FLOOR: Floor(loaded.index_bytes, lines, events.size),
     }
-    expected: dict[str, I8] = dict.fromkeys(runs, counts)
+    expected: dict[str, I8] = dict.fromkeys(runs, sums)
     expected[FLOOR] = np.zeros(events.size, np.int64)
-    expected[JSON] = counts[: JSON_BATCHES * BATCH]
-    skipped = _add_rivals(runs, expected, (rules, sample, events, counts), settings, note)
+    expected[JSON] = sums[: JSON_BATCHES * BATCH]
+    skipped = _add_rivals(runs, expected, (rules, sample, events, sums), settings, note)
     note("timing " + ", ".join(runs))
     timings = interleaved(runs, expected, settings.passes)
     report = _report(workload, loaded, timings, {"work": work, "lines": lines, "checked": checked})
@@ -162,7 +163,7 @@ def run_workload(
             rules,
             batches_of(events),
             kernel,
-            counts,
+            sums,
             shards=shards,
             replicas=replicas,
             passes=settings.passes,
@@ -182,7 +183,7 @@ def _add_rivals(
     note: Callable[[str], None],
 ) -> dict[str, str]:
     """Add the rivals that take all subscriptions; return why others do not run."""
-    rules, sample, events, counts = material
+    rules, sample, events, sums = material
     skipped: dict[str, str] = {}
     for rival in settings.rivals:
         if rules.size > RIVALS[rival].subscriptions_max:
@@ -193,7 +194,7 @@ def _add_rivals(
         except Unfit as reason:
             skipped[rival] = str(reason)
             continue
-        runs[rival], expected[rival] = run, counts[: run.event_count]
+        runs[rival], expected[rival] = run, sums[: run.event_count]
     return skipped
 
 
@@ -215,15 +216,15 @@ def _smaller(
         skipped[rival] = str(reason)
         return {}
     ours = KernelRun(load(part, sample), batches_of(events))
-    counts = np.asarray(ours.run())
-    truth = {KERNEL: counts, rival: counts[: other.event_count]}
+    sums = ours.run()()
+    truth = {KERNEL: sums, rival: sums[: other.event_count]}
     timings = interleaved({KERNEL: ours, rival: other}, truth, min(settings.passes, 3))
     found = ratio(timings[KERNEL], timings[rival])
     return {
         rival: {
             "subscriptions": part.size,
-            "us_per_event": timings[rival].best,
-            "kernel_us_per_event": timings[KERNEL].best,
+            "us_per_event": timings[rival].median,
+            "kernel_us_per_event": timings[KERNEL].median,
             "ratio": found[0],
             "spread": found[1:],
         }
@@ -244,12 +245,14 @@ def _report(
         "seed": workload.seed,
         "events": kernel.events,
         "matches": kernel.matches,
-        "us_per_event": kernel.best,
+        "us_per_event": kernel.median,
         "us_per_event_spread": kernel.spread,
-        "events_per_second": 1e6 / kernel.best,
-        "engine_us_per_event": timings[ENGINE].best,
+        "events_per_second": 1e6 / kernel.median,
+        "engine_us_per_event": timings[ENGINE].median,
         "engine_us_per_event_spread": timings[ENGINE].spread,
-        "json_us_per_event": timings[JSON].best,
+        "engine_events_per_second_spread": timings[ENGINE].rate_spread,
+        "json_events_per_second_spread": timings[JSON].rate_spread,
+        "json_us_per_event": timings[JSON].median,
         "bytes_per_subscription": index,
         "bytes_are_of": "index",
         "index_bytes_per_subscription": index,
@@ -257,14 +260,15 @@ def _report(
         "build_s": loaded.build_s,
         "build_peak_ratio": loaded.build_peak_bytes and loaded.build_peak_bytes / loaded.index_bytes,
         "load_s": loaded.load_s,
-        "floor_us_per_event": timings[FLOOR].best,
+        "floor_us_per_event": timings[FLOOR].median,
+        "floor_us_per_event_spread": timings[FLOOR].spread,
         "floor_lines_per_event": facts["lines"],
         "floor_ratio": floor[0],
         "floor_ratio_spread": floor[1:],
         "work_per_event": facts["work"],
         "ratios": {name: found[0] for name, found in ratios.items()},
         "ratio_spreads": {name: found[1:] for name, found in ratios.items()},
-        "us_per_event_of": {name: timings[name].best for name in others},
+        "us_per_event_of": {name: timings[name].median for name in others},
         "ratios_at": {},
         "checked_by_brute_force": facts["checked"],
         "verified": True,

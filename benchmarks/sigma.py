@@ -2,7 +2,7 @@
 
     python -m pubsub_cluster.benchmarks.sigma RULES.zip EVENTS-FOLDER [--passes N] [--without RIVAL]
 
-A timed pass reads all archives, decodes, matches and counts; it asserts the frozen number of matches. The
+A timed pass reads all archives, decodes and matches; each line must match its frozen rule ids. The
 floor reads and decodes the same archives and does nothing else. Rivals take a part of the events, in the
 same process: the naive matcher every so-many-th event, SQLite one file. Ratios are per event. Growth is the
 time with ten variants of every rule. Memory and the command's own time are those of a fresh process.
@@ -21,7 +21,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.record import ROOT, Figure, write
+from pubsub_cluster.benchmarks.record import ROOT, Figure, range_of, write
 from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, from_text, read_events
 from pubsub_cluster.benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
 from pubsub_cluster.embedded import Engine
@@ -55,7 +55,7 @@ class Pass(NamedTuple):
     load_s: float
     match_s: float
     event_count: int
-    match_count: int
+    matches: dict[tuple[str, int], set[str]]
 
 
 def timed_pass(book: RuleBook, archives: Sequence[str]) -> Pass:
@@ -64,12 +64,13 @@ def timed_pass(book: RuleBook, archives: Sequence[str]) -> Pass:
     bad: list[BadLine] = []
     detector = Detector(book.expressions, EngineMatcher(Engine(), book), bad.append, book.form({}))
     loaded = time.perf_counter()
-    match_count = 0
+    matches = {}
     for block in read_blocks(archives, bad.append):
-        match_count += sum(len(found.rules) for found in detector.matches_of(block))
+        for found in detector.matches_of(block):
+            matches[block.file, found.line] = {book.rules[at].id for at in found.rules}
     done = time.perf_counter()
     assert not bad, bad[0]
-    return Pass(loaded - begin, done - loaded, detector.tally.event_count, match_count)
+    return Pass(loaded - begin, done - loaded, detector.tally.event_count, matches)
 
 
 def floor_s(archives: Sequence[str]) -> float:
@@ -185,35 +186,40 @@ def measure(rules_path: Path, folder: Path, passes: int, without: Sequence[str])
     """Measure everything that is not left out; return the figures."""
     paths = sorted(folder.glob("*.zip"))
     archives = [str(path) for path in paths]
-    expected = sum(map(len, _frozen().values()))
+    expected = _frozen()
     begin = time.perf_counter()
     book = read_book([rules_path])
     parse_s = time.perf_counter() - begin
     applicable = len(book.rules) + len(book.refused)
     timed_pass(book, archives[:1])
     turns = [(floor_s(archives), timed_pass(book, archives)) for _ in range(passes)]
-    assert all(found.match_count == expected for _, found in turns), (turns, expected)
+    assert all(found.matches == expected for _, found in turns), f"the matches differ from {FROZEN}"
     events = turns[0][1].event_count
     rates = [found.event_count / found.match_s for _, found in turns]
     floors = [events / seconds for seconds, _ in turns]
-    best_us = 1e6 / max(rates)
+    loads = [found.load_s for _, found in turns]
+    match_us = 1e6 / statistics.median(rates)
     figures = [
         _figure("rules loaded of those that apply", len(book.rules) / applicable, "", ">= 0.995"),
         _figure("parsing and translating the rules", parse_s, "s"),
-        _figure("load and build", min(found.load_s for _, found in turns), "s", "<= 5"),
-        _figure("events, from the archives", max(rates), "events/s", ">= 30,000", _spread(rates)),
-        _figure("events, reading and decoding alone", max(floors), "events/s", "", _spread(floors)),
-        _figure("matches", expected, ""),
+        _figure("load and build", statistics.median(loads), "s", "<= 5", range_of(loads)),
+        _figure(
+            "events, from the archives", statistics.median(rates), "events/s", ">= 30,000", range_of(rates)
+        ),
+        _figure(
+            "events, reading and decoding alone", statistics.median(floors), "events/s", "", range_of(floors)
+        ),
+        _figure("matches", sum(map(len, expected.values())), ""),
     ]
     if "naive" not in without:
         naive, gated, count = naive_us(rules_path, paths, NAIVE_STEP)
-        figures.append(_figure(f"time of naive / match, {count:,} events", naive / best_us, "", ">= 100"))
+        figures.append(_figure(f"time of naive / match, {count:,} events", naive / match_us, "", ">= 100"))
         name = f"time of naive behind log sources / match, {count:,} events"
-        figures.append(_figure(name, gated / best_us, ""))
+        figures.append(_figure(name, gated / match_us, ""))
     if "sqlite" not in without:
         smallest = min(paths, key=lambda path: path.stat().st_size)
         sql, count, convert_s = sqlite_us(rules_path, smallest)
-        figures.append(_figure(f"time of sqlite / match, {count:,} events", sql / best_us, "", ">= 13"))
+        figures.append(_figure(f"time of sqlite / match, {count:,} events", sql / match_us, "", ">= 13"))
         figures.append(_figure("sqlite, converting the rules", convert_s, "s"))
     if "growth" not in without:
         grown = timed_pass(variants(book, VARIANTS, SEED), archives)
@@ -229,10 +235,6 @@ def measure(rules_path: Path, folder: Path, passes: int, without: Sequence[str])
 
 def _figure(name: str, value: float, unit: str, target: str = "", spread: str = "") -> Figure:
     return Figure(name, value, unit, target, spread, SEED, "SIGMA")
-
-
-def _spread(values: Sequence[float]) -> str:
-    return f"{min(values):,.0f} to {max(values):,.0f}"
 
 
 def main() -> int:

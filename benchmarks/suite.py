@@ -1,6 +1,6 @@
 """Run the workloads that the documents quote, and keep their figures in ``benchmarks/results/engine.csv``.
 
-    python -m pubsub_cluster.benchmarks.suite [--only W0] [--rivals]
+    python -m pubsub_cluster.benchmarks.suite [--only W0] [--size 1000000] [--no-cluster]
 
 Each workload runs in a process of its own, one after the other; its lines in the CSV replace those of the
 same workload and size. Leave the machine alone meanwhile: the load average is kept with every line.
@@ -97,11 +97,20 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
     add(
         "engine from columns", report["engine_us_per_event"], "us/event", report["engine_us_per_event_spread"]
     )
-    add("events from UTF-8 columns" if workload == "SERVICE" else "events from columns",
-        1e6 / report["engine_us_per_event"], "events/s")  # fmt: skip
-    add("events from JSON", 1e6 / report["json_us_per_event"], "events/s")
+    add(
+        "events from UTF-8 columns" if workload == "SERVICE" else "events from columns",
+        1e6 / report["engine_us_per_event"],
+        "events/s",
+        report["engine_events_per_second_spread"],
+    )
+    add(
+        "events from JSON",
+        1e6 / report["json_us_per_event"],
+        "events/s",
+        report["json_events_per_second_spread"],
+    )
     add("matches", report["matches"] / report["events"], "per event")
-    add("floor", report["floor_us_per_event"], "us/event")
+    add("floor", report["floor_us_per_event"], "us/event", report["floor_us_per_event_spread"])
     add("multiple of the floor", report["floor_ratio"], "", between(report["floor_ratio_spread"]))
     add("probed keys", report["work_per_event"]["probes"], "per event")
     add("candidates", report["work_per_event"]["candidates"], "per event")
@@ -123,12 +132,22 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
             between(part["spread"]),
         )
     if cluster := report.get("cluster"):
-        add("cluster, columns", cluster["events_per_second"], "events/s")
-        add("two kernels at once", cluster["kernels_events_per_second"], "events/s")
+        add("cluster, columns", cluster["events_per_second"], "events/s", cluster["events_per_second_spread"])
+        add(
+            "two kernels at once",
+            cluster["kernels_events_per_second"],
+            "events/s",
+            cluster["kernels_events_per_second_spread"],
+        )
         share = between(cluster["share_of_kernels_spread"])
         add("cluster, share of two kernels' rate", cluster["share_of_kernels"], "", share)
         add("cluster, load", cluster["load_per_second"], "subscriptions/s")
-        add("single events, sustained", cluster["single_events_per_second"], "events/s")
+        add(
+            "single events, sustained",
+            cluster["single_events_per_second"],
+            "events/s",
+            cluster["single_events_per_second_spread"],
+        )
         for name in ("p50", "p99"):
             spread = between(cluster[f"single_{name}_us_spread"], 4)
             add(f"single events, {name} at 1,000/s", cluster[f"single_{name}_us"], "us", spread)

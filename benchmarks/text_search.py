@@ -13,15 +13,16 @@ from __future__ import annotations
 import argparse
 import contextlib
 import importlib
+import statistics
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.text_needles import TEXT_START, TEXT_STOP, needles_of
@@ -38,8 +39,8 @@ TEXTS_MAX = 6_000
 PASSES = 3
 OWN = "kernel"
 
-Count = Callable[[], int]
-"""One pass over the texts; returns how many needles were found, each once per text."""
+Pass = Callable[[], Iterable[tuple[int, int]]]
+"""One pass over the texts; returns a lazy iterable of (text, needle), which is read after the timing."""
 
 
 class Problem(NamedTuple):
@@ -75,7 +76,7 @@ def texts_of(book: RuleBook, folder: Path) -> dict[str, list[str]]:
     return {attribute: list(texts) for attribute, texts in found.items()}
 
 
-def own(problem: Problem) -> Count:
+def own(problem: Problem) -> Pass:
     """Return a pass of the kernel."""
     predicates = [
         Predicate(
@@ -95,59 +96,65 @@ def own(problem: Problem) -> Count:
     data = frozen(np.frombuffer(b"".join(encoded), np.uint8))
     rows = TextRows(event, frozen(np.zeros(len(encoded), np.int32)), frozen(start), frozen(stop), data)
 
-    def count() -> int:
+    def run() -> Iterable[tuple[int, int]]:
         search._cache = TextCache()
         search._told[:] = 0
-        return len(search.find(rows)[0])
+        texts, needles = search.find(rows)
+        return zip(texts, needles, strict=True)
 
-    return count
+    return run
 
 
-def pyahocorasick(problem: Problem) -> Count:
+def _pairs(found: Iterable[Iterable[int]]) -> Iterator[tuple[int, int]]:
+    return ((text, needle) for text, needles in enumerate(found) for needle in needles)
+
+
+def pyahocorasick(problem: Problem) -> Pass:
     """Return a pass of pyahocorasick."""
     automaton: Any = importlib.import_module("ahocorasick").Automaton()
     for number, needle in enumerate(problem.needles):
         automaton.add_word(needle.decode(), number)
     automaton.make_automaton()
-    return lambda: sum(len({found for _, found in automaton.iter(fold(text))}) for text in problem.texts)
+    return lambda: _pairs([{found for _, found in automaton.iter(fold(text))} for text in problem.texts])
 
 
-def ahocorasick_rs(problem: Problem) -> Count:
+def ahocorasick_rs(problem: Problem) -> Pass:
     """Return a pass of ahocorasick-rs."""
     automaton: Any = importlib.import_module("ahocorasick_rs").BytesAhoCorasick(problem.needles)
 
-    def count() -> int:
-        found = 0
+    def run() -> Iterable[tuple[int, int]]:
+        found = []
         for text in problem.texts:
             hits = automaton.find_matches_as_indexes(fold(text).encode(), overlapping=True)
-            found += len({hit[0] for hit in hits})
-        return found
+            found.append({hit[0] for hit in hits})
+        return _pairs(found)
 
-    return count
+    return run
 
 
-def hyperscan(problem: Problem) -> Count:
+def hyperscan(problem: Problem) -> Pass:
     """Return a pass of hyperscan."""
     library: Any = importlib.import_module("hyperscan")
     database = library.Database(mode=library.HS_MODE_BLOCK)
     size = len(problem.needles)
     flags = [library.HS_FLAG_SINGLEMATCH] * size
     database.compile(expressions=problem.needles, ids=list(range(size)), literal=True, flags=flags)
-    found: list[int] = []
+    found: list[list[int]] = []
 
     def hit(number: int, *_: Any) -> None:
-        found.append(number)
+        found[-1].append(number)
 
-    def count() -> int:
+    def run() -> Iterable[tuple[int, int]]:
         found.clear()
         for text in problem.texts:
+            found.append([])
             database.scan(fold(text).encode(), match_event_handler=hit)
-        return len(found)
+        return _pairs(found)
 
-    return count
+    return run
 
 
-SEARCHES: dict[str, Callable[[Problem], Count]] = {
+SEARCHES: dict[str, Callable[[Problem], Pass]] = {
     OWN: own,
     "pyahocorasick": pyahocorasick,
     "ahocorasick-rs": ahocorasick_rs,
@@ -156,27 +163,29 @@ SEARCHES: dict[str, Callable[[Problem], Count]] = {
 
 
 def compare(attribute: str, problem: Problem) -> Iterator[Figure]:
-    """Time all searches in turns; the best pass counts."""
-    passes: dict[str, Count] = {}
+    """Time all searches in turns; every pass must find the same needles in the same texts."""
+    passes: dict[str, Pass] = {}
     build_ms: dict[str, float] = {}
     for name, search in SEARCHES.items():
         begin = time.process_time()
         with contextlib.suppress(ModuleNotFoundError):
             passes[name] = search(problem)
             build_ms[name] = 1e3 * (time.process_time() - begin)
-    counts = {name: run() for name, run in passes.items()}
-    assert len(set(counts.values())) == 1, (attribute, counts)
+    expected, *_ = [sorted(run()) for run in passes.values()]  # also warms each search up
     times: dict[str, list[float]] = {name: [] for name in passes}
-    for _ in range(PASSES):
+    for _turn in range(PASSES):
         for name, run in passes.items():
             begin = time.process_time()
-            run()
+            found = run()
             times[name].append(time.process_time() - begin)
+            assert sorted(found) == expected, f"{name} finds other needles in {attribute}"
     size = sum(len(text.encode()) for text in problem.texts)
     for name, taken in times.items():
-        spread = f"{1e9 * min(taken) / size:.2f} to {1e9 * max(taken) / size:.2f}"
-        yield _figure(attribute, problem, f"{name}, time a byte", 1e9 * min(taken) / size, "ns", spread)
-        yield _figure(attribute, problem, f"{name}, time a text", 1e6 * min(taken) / len(problem.texts), "µs")
+        for what, scale, unit in (("byte", 1e9 / size, "ns"), ("text", 1e6 / len(problem.texts), "µs")):
+            each = [scale * seconds for seconds in taken]
+            yield _figure(
+                attribute, problem, f"{name}, time a {what}", statistics.median(each), unit, range_of(each)
+            )
         yield _figure(attribute, problem, f"{name}, build", build_ms[name], "ms")
 
 

@@ -27,13 +27,14 @@ import numpy as np
 
 from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelRun, Loaded, PayloadRun, load
-from pubsub_cluster.benchmarks.measure import Run, WrongAnswer
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.measure import Answer, Run
+from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.runner import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
 from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.benchmarks.workloads.htree import HTree
-from pubsub_cluster.benchmarks.workloads.rules import I4, I8, MISSING, TOP, Events, Rules, expected_counts
+from pubsub_cluster.benchmarks.workloads.rules import I4, MISSING, TOP, Events, Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.tuner.constants import CostConstants
 from pubsub_cluster.tuner.trees import TreeChoice, Weighed
@@ -74,9 +75,11 @@ class TreeRun:
         self._searcher = Searcher(tree)
         self._points = [np.ascontiguousarray(batch.value) for batch in batches]
 
-    def run(self) -> I8:
-        """Match all batches; return the matches of each event."""
-        return np.concatenate([np.diff(self._searcher.places(points)[0]) for points in self._points])
+    def run(self) -> Answer:
+        """Match all batches."""
+        found = [(stops, places.copy()) for stops, places, _ in map(self._searcher.places, self._points)]
+        order = self._searcher.tree.order
+        return lambda: np.concatenate([checksums.of_rows(stops, order[places]) for stops, places in found])
 
 
 def boxes_of(rules: Rules) -> tuple[I4, I4]:
@@ -142,25 +145,24 @@ def compare(
     runs: dict[str, Run] = {"layout": KernelRun(loaded, batches), "engine": engine, **trees}
     if with_tree is not None:
         runs["layout with a tree"] = KernelRun(with_tree, batches)
-    expected = runs["layout"].run()
-    if expected[:CHECKED].tolist() != expected_counts(rules, events, CHECKED).tolist():
-        raise WrongAnswer("brute force finds other matches than the layout")
+    expected = runs["layout"].run()()
+    checksums.confirm(expected, rules, events, CHECKED)
     times: dict[str, list[float]] = {run: [] for run in runs}
     for _ in range(passes):
         for run, timed in runs.items():
             begin = time.process_time()
-            counts = timed.run()
+            answer = timed.run()
             times[run].append(1e6 * (time.process_time() - begin) / event_count)
-            if not np.array_equal(counts, expected):
-                raise WrongAnswer(f"{run} has other matches than the layout")
+            checksums.compare(run, answer(), expected)
+            del answer  # or the next run would be timed freeing it
 
     def figure(what: str, value: float, unit: str, spread: str = "") -> Figure:
         return Figure(what, value, unit, "", spread, 1, name, rules.size)
 
     found = [
-        figure("matches", float(expected.mean()), "per event"),
-        figure("layout, time", min(times["layout"]), "us/event"),
-        figure("engine, time", min(times["engine"]), "us/event"),
+        figure("matches", float(checksums.match_counts(expected).mean()), "per event"),
+        figure("layout, time", statistics.median(times["layout"]), "us/event", range_of(times["layout"])),
+        figure("engine, time", statistics.median(times["engine"]), "us/event", range_of(times["engine"])),
         figure("layout, bytes", loaded.index_bytes / rules.size, "bytes/subscription"),
     ]
 

@@ -6,22 +6,24 @@ import argparse
 import hashlib
 import json
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.benchmarks import builds, drift, figures, rivals
+from pubsub_cluster.benchmarks import builds, checksums, drift, figures, retained, rivals
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
 from pubsub_cluster.benchmarks.engines.predicates import Unfit
-from pubsub_cluster.benchmarks.measure import WrongAnswer, interleaved
+from pubsub_cluster.benchmarks.measure import interleaved
 from pubsub_cluster.benchmarks.runner import Settings, run_workload
 from pubsub_cluster.benchmarks.suite import ITEMS, TARGETS, figures_of
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, draw
 from pubsub_cluster.benchmarks.workloads.drift import DRIFTS
-from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules, expected_counts
+from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules, matching
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import Limits
@@ -93,23 +95,21 @@ def test_brute_force_agrees_with_the_naive_matcher(name: str) -> None:
         form = {"or": clauses[row * each : (row + 1) * each]}
         matcher.subscribe(str(row), expression_from_json(form, Limits(nodes_per_subscription_max=1 << 20)))
     some = events.slice(0, 12)
-    counts = [len(matcher.match(event)) for event in some.dictionaries()]
-    assert counts == expected_counts(rules, some, 12).tolist()
+    found = [sorted(map(int, matcher.match(event))) for event in some.dictionaries()]
+    assert found == [matching(rules, row).tolist() for row in some.value]
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_rivals_answer_correctly(name: str) -> None:
     workload, rules, events = small(name)
     events = events.slice(0, 25)
-    counts = expected_counts(rules, events, 25)
     for rival in rivals.RIVALS:
         part = rules.subset(20) if rival == "rule-engine" else rules
         try:
             run = rivals.make_rival(rival, part, workload.events(64, first=1_000), events)
         except Unfit:
             continue
-        truth = counts if part is rules else expected_counts(part, events, 25)
-        assert run.run().tolist() == truth[: run.event_count].tolist(), rival
+        checksums.confirm(run.run()(), part, events, run.event_count)
 
 
 def test_a_range_of_one_value_is_not_lost_beside_the_equality() -> None:
@@ -137,16 +137,39 @@ def test_a_run_reports_what_was_promised() -> None:
     assert {figure.figure for figure in figures_of(report, ("W0", 2_000))} >= {"kernel", "index", "build"}
 
 
-def test_a_wrong_answer_stops_the_run() -> None:
-    class Liar:
-        """Says one match more for the last event."""
+@pytest.mark.parametrize("wrong", [[1], [1, 4, 0], [1, 5], [2, 3], [1, 4, 4]])
+def test_a_wrong_subscription_stops_the_run(wrong: list[int]) -> None:
+    def answering(rows: list[int]) -> Any:
+        return {"run": SimpleNamespace(run=lambda: lambda: checksums.of_lists([[], rows]))}
 
-        def run(self) -> Any:
-            """Answer."""
-            return np.array([0, 1])
+    expected = {"run": checksums.of_rows([0, 0, 2], np.array([1, 4]))}
+    assert interleaved(answering([4, 1]), expected, 1)["run"].matches == 2
+    with pytest.raises(WrongAnswer, match=rf"event 1 .*\({len(wrong)} found, 2 expected"):
+        interleaved(answering(wrong), expected, 1)
 
-    with pytest.raises(WrongAnswer, match="event 1 has 1 matches, not 0"):
-        interleaved({"liar": Liar()}, {"liar": np.zeros(2, np.int64)}, 1)
+
+@pytest.mark.usefixtures("small_heap")
+def test_a_run_reports_the_median_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fixed_times(*arguments: Any) -> Any:
+        timings = interleaved(*arguments)
+        return {name: one._replace(us_per_event=(9.0, 1.0, 2.0)) for name, one in timings.items()}
+
+    monkeypatch.setattr("pubsub_cluster.benchmarks.runner.interleaved", fixed_times)
+    report = run_workload("SERVICE", Settings(2_000, 2_500, passes=1, rivals=()))
+    found = {one.figure: (one.value, one.spread) for one in figures_of(report, ("SERVICE", 2_000))}
+    assert report["matches"] > 0
+    assert found["kernel"] == (2.0, "1 to 9")
+    assert found["events from JSON"] == (500_000, "111,111 to 1,000,000")
+
+
+def test_retained_events_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retained, "EVENTS", 2_000)
+    found = {figure.figure: figure.value for figure in retained.measure("SERVICE")}
+    assert 0 < found["matches of a subscription, mean, JSON"] < 1
+    forms = retained.forms
+    monkeypatch.setattr(retained, "forms", lambda *arguments: forms(*arguments)[::-1])
+    with pytest.raises(WrongAnswer):
+        list(retained.measure("SERVICE"))
 
 
 def test_the_list_names_all_workloads() -> None:

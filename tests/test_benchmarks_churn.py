@@ -10,9 +10,9 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from pubsub_cluster.benchmarks import restart
+from pubsub_cluster.benchmarks import checksums, restart
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.churn import BATCH, TARGETS, Publisher, figures_of
-from pubsub_cluster.benchmarks.measure import WrongAnswer
 from pubsub_cluster.benchmarks.pauses import HAPPENINGS, SHAPES, Pauses
 
 BASE_SIZE = 10
@@ -27,7 +27,7 @@ def publisher() -> Publisher:
     """Return one whose first event matches the base's handles 3 and 4, and one more at most."""
     cluster = SimpleNamespace(pids=lambda: {"workers": [os.getpid()]})
     base, most = np.zeros(BATCH, np.int64), np.zeros(BATCH, np.int64)
-    base[0], most[0] = 2, 1
+    base[0], most[0] = checksums.of_lists([[2, 3]])[0], 1
     return Publisher(cast(Any, None), cast(Any, cluster), [], [base], [most], BASE_SIZE)
 
 
@@ -40,7 +40,7 @@ def matches(*handles: int) -> Any:
 def test_answers_are_checked_event_by_event() -> None:
     for right in ((3, 4), (3, 4, 11)):
         publisher().check(0, matches(*right))
-    for wrong in ((3,), (3, 11), (3, 4, 5), (3, 4, 11, 12)):
+    for wrong in ((3,), (3, 5), (3, 11), (3, 4, 5), (3, 4, 11, 12)):
         with pytest.raises(WrongAnswer):
             publisher().check(0, matches(*wrong))
 
@@ -71,9 +71,10 @@ def test_the_longest_restart_counts() -> None:
 
 
 def test_a_first_answer_is_compared() -> None:
-    """A stand-in for a cluster whose first answer is 1, 2."""
-    client = SimpleNamespace(publish=lambda *_, answer: SimpleNamespace(counts=np.array([1, 2])))
+    """A stand-in for a cluster that answers with the handles 1 and 2."""
+    reply = SimpleNamespace(offsets=[0, 2], handles=np.array([1, 2]))
+    client = SimpleNamespace(publish=lambda _: reply)
     cluster = cast(Any, SimpleNamespace(start=lambda: None, client=lambda **_: nullcontext(client)))
-    assert restart.first_answer(cluster, {}, np.array([1, 2])) < 60.0
+    assert restart.first_answer(cluster, {}, checksums.of_lists([[0, 1]])) < 60.0
     with pytest.raises(WrongAnswer):
-        restart.first_answer(cluster, {}, np.array([1, 3]))
+        restart.first_answer(cluster, {}, checksums.of_lists([[0, 2]]))

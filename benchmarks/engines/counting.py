@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.engines.predicates import test_predicates, tests_of
+from pubsub_cluster.benchmarks.engines.predicates import mark, test_predicates, tests_of
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.workers.kernels._jit import kernel
 
@@ -43,16 +43,16 @@ class Counting:
         )
 
     def match(self, events: Events) -> Any:
-        """Return the matches of each event."""
-        counts = np.zeros(events.size, np.int64)
+        """Return the checksum of each event."""
+        sums = np.zeros(events.size, np.int64)
         postings = (self._posting_start, self._posting, self._needed)
-        count_hits(events.value, self._tests, postings, self._scratch, counts)
-        return counts
+        count_hits(events.value, self._tests, postings, self._scratch, sums)
+        return sums
 
 
 @kernel
-def count_hits(value: Any, tests: Any, postings: Any, scratch: Any, counts: Any) -> None:
-    """Count matches of each event."""
+def count_hits(value: Any, tests: Any, postings: Any, scratch: Any, sums: Any) -> None:
+    """Sum the marks of the matches of each event."""
     start, posting, needed = postings
     flag, holding, hits = scratch
     for event in range(value.shape[0]):
@@ -65,6 +65,6 @@ def count_hits(value: Any, tests: Any, postings: Any, scratch: Any, counts: Any)
                 subscription = posting[place]
                 hits[subscription] += 1
                 if hits[subscription] == needed[subscription]:
-                    total += 1
-        counts[event] = total
+                    total += mark(subscription)
+        sums[event] = total
         hits[:] = 0

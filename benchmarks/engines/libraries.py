@@ -16,6 +16,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.engines.predicates import Unfit
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules
 
@@ -74,7 +75,7 @@ class DuckDb:
         self._connection.execute("CREATE INDEX posting_p ON posting (p)")
 
     def match(self, events: Events) -> Any:
-        """Return the matches of each event."""
+        """Return the checksum of each event."""
         event, attribute = np.nonzero(events.value != MISSING)
         table = self._arrow.table({"e": event, "a": attribute, "v": events.value[event, attribute]})
         self._connection.register("event", table)
@@ -85,12 +86,10 @@ class DuckDb:
             ), hits AS (
                 SELECT e, s, count(*) AS hit FROM holding JOIN posting USING (p) GROUP BY e, s
             )
-            SELECT e, count(*) AS matches FROM hits JOIN size USING (s) WHERE hit = n GROUP BY e
+            SELECT e, s FROM hits JOIN size USING (s) WHERE hit = n
             """
         ).fetchnumpy()
-        counts = np.zeros(events.size, np.int64)
-        counts[found["e"]] = found["matches"]
-        return counts
+        return checksums.of_pairs(found["e"], found["s"], events.size)
 
 
 class RuleEngine:
@@ -113,11 +112,11 @@ class RuleEngine:
         ]
 
     def match(self, events: Events) -> Any:
-        """Return the matches of each event."""
-        counts = [
-            sum(rule.matches(event) for rule in self._rules) for event in events.dictionaries()
-        ]  # no index: every rule, every event
-        return np.array(counts, np.int64)
+        """Return the checksum of each event."""
+        return checksums.of_lists(  # no index: every rule, every event
+            [row for row, rule in enumerate(self._rules) if rule.matches(event)]
+            for event in events.dictionaries()
+        )
 
 
 def _literals(rules: Rules) -> list[list[int]]:
@@ -178,13 +177,15 @@ class Mokaccino:
         return query.from_and([query.from_kge(domain.name, lo), query.from_kle(domain.name, hi)])
 
     def match(self, events: Events) -> Any:
-        """Return the matches of each event."""
+        """Return the checksum of each event."""
         if (events.value == MISSING).any():
             raise Unfit("mokaccino's NOT holds for a missing attribute")
-        counts = []
+        offsets = [0]
+        rows: list[int] = []
         for event in events.dictionaries():
             document = self._library.Document()
             for name, value in event.items():
                 document = document.with_value(name, str(value))
-            counts.append(len(self._percolator.percolate_list(document)))
-        return np.array(counts, np.int64)
+            rows += self._percolator.percolate_list(document)  # queries are numbered from 0
+            offsets.append(len(rows))
+        return checksums.of_rows(offsets, np.array(rows))

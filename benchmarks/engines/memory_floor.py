@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.benchmarks.measure import Answer
 from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.observe import CANDIDATES, PLACES, PROBES
 from pubsub_cluster.workers.kernels.prefetch import prefetch
@@ -72,7 +73,7 @@ class Floor:
         self._counts = np.zeros(event_count, np.int64)
         self._expected = total
 
-    def run(self) -> Any:
+    def run(self) -> Answer:
         """Read everything; the zeros it returns are what `interleaved` expects."""
         assert read_lines(self._memory, self._lines, self._per_event) == self._expected
-        return self._counts
+        return lambda: self._counts

@@ -11,10 +11,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Rules
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 POINT_VALUES_MAX = 1 << 24
+
+mark = leaf(checksums.mark)
 
 
 class Unfit(Exception):

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.engines.predicates import test_predicates, tests_of
+from pubsub_cluster.benchmarks.engines.predicates import mark, test_predicates, tests_of
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
@@ -47,10 +47,10 @@ class Propagation:
         return twin
 
     def match(self, events: Events) -> Any:
-        """Return the matches of each event."""
-        counts = np.zeros(events.size, np.int64)
-        propagate(events.value, self._tests, self._clusters, self._scratch, (counts, self._prefetched))
-        return counts
+        """Return the checksum of each event."""
+        sums = np.zeros(events.size, np.int64)
+        propagate(events.value, self._tests, self._clusters, self._scratch, (sums, self._prefetched))
+        return sums
 
 
 def _access(rules: Rules, sample: Events) -> Any:
@@ -104,7 +104,7 @@ def _clusters(rules: Rules, access: Any) -> Any:
 
 @leaf
 def check_cluster(first: Any, rest: Any, entries: Any, words: Any, flag: Any, prefetched: Any) -> Any:
-    """Return how many subscriptions of a cluster match."""
+    """Return the checksum of a cluster's matching subscriptions."""
     total = 0
     for block in range(0, entries, UNFOLD):
         if prefetched:
@@ -116,17 +116,17 @@ def check_cluster(first: Any, rest: Any, entries: Any, words: Any, flag: Any, pr
                 if flag[words[first + column * entries + entry]] == 0:
                     matched = False
                     break
-            if matched and words[first + rest * entries + entry] >= 0:
-                total += 1
+            if matched:
+                total += mark(words[first + rest * entries + entry])
     return total
 
 
 @kernel
 def propagate(value: Any, tests: Any, clusters: Any, scratch: Any, out: Any) -> None:
-    """Count matches of each event."""
+    """Sum the marks of the matches of each event."""
     start, word, rest, entries, words = clusters
     flag, holding = scratch
-    counts, prefetched = out
+    sums, prefetched = out
     always = start.shape[0] - 2
     for event in range(value.shape[0]):
         found = test_predicates(value[event], tests, flag, holding)
@@ -138,6 +138,6 @@ def propagate(value: Any, tests: Any, clusters: Any, scratch: Any, out: Any) -> 
                 total += check_cluster(
                     word[cluster], rest[cluster], entries[cluster], words, flag, prefetched
                 )
-        counts[event] = total
+        sums[event] = total
         for at in range(found):
             flag[holding[at]] = 0

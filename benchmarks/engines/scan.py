@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.engines.predicates import Tests, passes, test_predicates, tests_of
+from pubsub_cluster.benchmarks.engines.predicates import Tests, mark, passes, test_predicates, tests_of
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules
 from pubsub_cluster.workers.kernels._jit import kernel
 
@@ -44,13 +44,13 @@ class Scan:
         self._holding = np.zeros(len(rules.attribute) + 1, np.int32)
 
     def match(self, events: Events) -> Any:
-        """Return the matches of each event."""
-        counts = np.zeros(events.size, np.int64)
+        """Return the checksum of each event."""
+        sums = np.zeros(events.size, np.int64)
         if self._by_flag:
-            scan_flags(events.value, self._tests, self._columns, (self._flag, self._holding), counts)
+            scan_flags(events.value, self._tests, self._columns, (self._flag, self._holding), sums)
         else:
-            scan_inline(events.value, self._tests, self._columns, self._inline, counts)
-        return counts
+            scan_inline(events.value, self._tests, self._columns, self._inline, sums)
+        return sums
 
 
 def literal_columns(rules: Rules) -> Any:
@@ -65,8 +65,8 @@ def literal_columns(rules: Rules) -> Any:
 
 
 @kernel
-def scan_flags(value: Any, tests: Any, columns: Any, scratch: Any, counts: Any) -> None:
-    """Count matches; literals are numbers of flags."""
+def scan_flags(value: Any, tests: Any, columns: Any, scratch: Any, sums: Any) -> None:
+    """Sum the marks of the matches; literals are numbers of flags."""
     flag, holding = scratch
     for event in range(value.shape[0]):
         found = test_predicates(value[event], tests, flag, holding)
@@ -81,15 +81,15 @@ def scan_flags(value: Any, tests: Any, columns: Any, scratch: Any, counts: Any) 
                     matched = False
                     break
             if matched:
-                total += 1
-        counts[event] = total
+                total += mark(subscription)
+        sums[event] = total
         for at in range(found):
             flag[holding[at]] = 0
 
 
 @kernel
-def scan_inline(value: Any, tests: Any, columns: Any, inline: Any, counts: Any) -> None:
-    """Count matches; literals are tested where they stand."""
+def scan_inline(value: Any, tests: Any, columns: Any, inline: Any, sums: Any) -> None:
+    """Sum the marks of the matches; literals are tested where they stand."""
     attributes, los, his = inline
     for event in range(value.shape[0]):
         row = value[event]
@@ -110,8 +110,8 @@ def scan_inline(value: Any, tests: Any, columns: Any, inline: Any, counts: Any) 
                     matched = False
                     break
             if matched:
-                total += 1
-        counts[event] = total
+                total += mark(subscription)
+        sums[event] = total
 
 
 __all__ = ["Scan", "Tests", "literal_columns"]

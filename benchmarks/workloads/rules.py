@@ -241,14 +241,6 @@ def _text_slices(texts: tuple[str, ...], value: I8) -> tuple[I8, I8, npt.NDArray
     return end - size, end, np.frombuffer(data, np.uint8)
 
 
-def expected_counts(rules: Rules, events: Events, checked: int) -> I8:
-    """Return the number of matches of the first `checked` events, by brute force on whole columns."""
-    found = np.zeros(min(checked, events.size), np.int64)
-    for event in range(len(found)):
-        found[event] = len(matching(rules, events.value[event]))
-    return found
-
-
 def matching(rules: Rules, row: I4) -> I8:
     """Return the subscriptions that one event matches, by brute force; NumPy over all predicates."""
     holds = predicates_holding(rules, row)

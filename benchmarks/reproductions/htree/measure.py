@@ -1,12 +1,13 @@
 """Matchers of HTREE on one workload: built, timed in turns, and held to the same answers.
 
-Matchers take turns pass by pass, and the best pass counts; deviations are over the events, of each event's
-least time. Simple and Tama see fewer events than H-Tree at large sizes, the first of the same ones (the paper
+Matchers take turns pass by pass, and the median counts; deviations are over the events, of each event's
+median. Simple and Tama see fewer events than H-Tree at large sizes, the first of the same ones (the paper
 has 10,000); all matchers must agree on those, and with brute force on one.
 """
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
@@ -138,14 +139,14 @@ def timed(
     share = {name: values[: load.slow_events if name in SLOW else load.events] for name in subjects}
     for name, one in subjects.items():  # compiles
         one.core.match(share[name][:1])
-    best = dict.fromkeys(subjects, np.inf)
+    times: dict[str, list[float]] = {name: [] for name in subjects}
     each: dict[str, list[Any]] = {name: [] for name in subjects}
     found: dict[str, tuple[I8, I8]] = {}
     for _ in range(load.passes):
         for name, one in subjects.items():
             begin = time.perf_counter()
             rows = one.core.match(share[name])
-            best[name] = min(best[name], (time.perf_counter() - begin) / len(share[name]))
+            times[name].append((time.perf_counter() - begin) / len(share[name]))
             event, row = rows.pairs()
             found[name] = event, one.order[row]
             if spread:
@@ -153,12 +154,12 @@ def timed(
     check_equal(found, min(len(one) for one in share.values()), ranges, values)
     timings = {}
     for name in subjects:
-        least = np.min(each[name], axis=0) if spread else np.zeros((2, 1))
+        typical = np.median(each[name], axis=0) if spread else np.zeros((2, 1))
         hits = np.unique(found[name][0])
         timings[name] = Timing(
-            1e6 * float(best[name]),
-            1e6 * float(least[0].std()),
-            1e6 * float(least[1][hits].mean()) if spread and len(hits) else 0.0,
+            1e6 * statistics.median(times[name]),
+            1e6 * float(typical[0].std()),
+            1e6 * float(typical[1][hits].mean()) if spread and len(hits) else 0.0,
             len(found[name][0]) / len(share[name]),
         )
     return timings
@@ -213,12 +214,12 @@ def lookup_us(plan: Plan, ranges: Ranges, values: Any) -> float:
     core = HTreeCore(plan)
     core.build(ranges.first(min(ranges.rows, FEW_ROWS)))
     core.lists.heads[:] = core.lists.heads.copy()  # else all that is zero would be one page in the cache
-    best = np.inf
+    times = []
     for _ in range(3):
         begin = time.perf_counter()
         core.match(values)
-        best = min(best, (time.perf_counter() - begin) / len(values))
-    return 1e6 * float(best)
+        times.append((time.perf_counter() - begin) / len(values))
+    return 1e6 * statistics.median(times)
 
 
 def line_of(workload: RangeWorkload, name: str, timing: Timing | None = None, **more: Any) -> dict[str, Any]:

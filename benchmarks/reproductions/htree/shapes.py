@@ -8,6 +8,7 @@ match.
 from __future__ import annotations
 
 import math
+import statistics
 import time
 from functools import partial
 from pathlib import Path
@@ -126,12 +127,12 @@ def _distributions(size: int, load: Load) -> list[dict[str, Any]]:
 def _conversion_us(subject: Subject, events: Any) -> float:
     """Return the time per event to find positions, of which conversion is a part."""
     assert isinstance(subject.core, HTreeCore)
-    best = math.inf
+    times = []
     for _ in range(5):
         begin = time.perf_counter()
         subject.core.positions(events)
-        best = min(best, time.perf_counter() - begin)
-    return 1e6 * best / len(events)
+        times.append(time.perf_counter() - begin)
+    return 1e6 * statistics.median(times) / len(events)
 
 
 def ks_statistic(distribution: str) -> float:

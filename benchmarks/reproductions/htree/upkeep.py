@@ -7,6 +7,7 @@ and Tama do besides is their index.
 from __future__ import annotations
 
 import itertools
+import statistics
 import time
 from functools import partial
 from pathlib import Path
@@ -223,7 +224,7 @@ def _bucket_sizes(core: HTreeCore, gone: Any) -> float:
 def _deletion_line(
     workload: RangeWorkload, name: str, core: HTreeCore | TamaCore, gone: Any, levels: Any
 ) -> dict[str, Any]:
-    """Delete sets of rows; the fastest one counts. Another row goes first, which compiles."""
+    """Delete sets of rows; the median counts. Another row goes first, which compiles."""
     others = np.setdiff1d(np.arange(core.store.rows), gone)[:1]
     core.delete(others)
     core.compared = 0
@@ -236,7 +237,11 @@ def _deletion_line(
     return line_of(
         workload,
         name,
-        **{"indexed attributes": levels, "us per deletion": min(took), "compared per deletion": compared},
+        **{
+            "indexed attributes": levels,
+            "us per deletion": statistics.median(took),
+            "compared per deletion": compared,
+        },
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
@@ -72,7 +73,7 @@ def built(names: tuple[str, ...], catalogue: Conjunctions) -> dict[str, Counted]
 
 
 def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> list[dict[str, Any]]:
-    """Match events with each matcher in turns; return a line per matcher with its best pass and its work.
+    """Match events with each matcher in turns; return a line per matcher with its median pass and its work.
 
     Answers are compared in every pass.
     """
@@ -93,7 +94,7 @@ def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> lis
             "matcher": name,
             "equality probability": made.equality_probability,
             "values of strings": made.string_values,
-            "us per event": 1e6 * min(times[name]) / len(events),
+            "us per event": 1e6 * statistics.median(times[name]) / len(events),
             "matches per event": len(row) / len(events),
             **{
                 f"{what} per event": float(core.counters[at]) / len(events)

@@ -7,6 +7,7 @@ between two processes, here over ZeroMQ. The text has lost its sizes; ours are `
 from __future__ import annotations
 
 import multiprocessing
+import statistics
 import time
 from collections.abc import Callable
 from functools import partial
@@ -128,7 +129,7 @@ def communication(size: int) -> tuple[float, float]:
             owners = np.frombuffer(answer[2], np.int64).tolist()  # the receiver reads its list
             taken.append(time.perf_counter() - begin - float(np.frombuffer(answer[0])[0]))
         socket.send(b"")
-        return min(taken) / EVENTS, len(owners) / EVENTS
+        return statistics.median(taken) / EVENTS, len(owners) / EVENTS
     finally:
         context.destroy(linger=0)
         process.join(ANSWER_S)
@@ -136,7 +137,7 @@ def communication(size: int) -> tuple[float, float]:
 
 
 def phases(core: FairPredicate, events: Any) -> tuple[float, float]:
-    """Return the time of the search for satisfied predicates, and of all (s), best of a few."""
+    """Return the time of the search for satisfied predicates, and of all (s), median of a few."""
     search, whole = [], []
     for _ in range(5):
         begin = time.perf_counter()
@@ -146,7 +147,7 @@ def phases(core: FairPredicate, events: Any) -> tuple[float, float]:
         begin = time.perf_counter()
         core.match(events)
         whole.append(time.perf_counter() - begin)
-    return min(search), min(whole)
+    return statistics.median(search), statistics.median(whole)
 
 
 def run(scale: Scale, note: Note) -> Outcome:

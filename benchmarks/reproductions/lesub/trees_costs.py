@@ -5,6 +5,7 @@ Sizes are ours: those of `trees_paths`, at which the tree has a million nodes.
 
 from __future__ import annotations
 
+import statistics
 from pathlib import Path
 from typing import Any
 
@@ -57,7 +58,7 @@ def insertions(catalogue: Conjunctions, more: list[Conjunctions]) -> dict[str, f
                 times[name].append(insertion_times(core, more))
             elif round_number < GOUGH_ROUNDS:
                 times[name].append(insertion_times(core, more[:GOUGH_INSERTED]))
-    return {name: min(mine) for name, mine in times.items()}
+    return {name: statistics.median(mine) for name, mine in times.items()}
 
 
 def measure(size: int) -> list[Line]:

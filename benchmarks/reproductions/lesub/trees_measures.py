@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -38,7 +39,7 @@ def interleaved(calls: Mapping[str, Callable[[], Any]], passes: int) -> dict[str
 def match_times(
     cores: Mapping[str, Core], catalogue: Conjunctions, values: F8, passes: int
 ) -> tuple[dict[str, float], float]:
-    """Match in turn; return the best time per event in us of each, and the matches per event.
+    """Match in turn; return the median time per event in us of each, and the matches per event.
 
     In each pass all answers must be the same, and on the first events that of a plain evaluation.
     """
@@ -57,8 +58,8 @@ def match_times(
         assert set(zip(event.tolist(), owner.tolist(), strict=True)) == expected, f"{name} has other matches"
     times = interleaved({name: match(name) for name in cores}, passes)
     assert len(set(sums.values())) == 1, f"matches differ: {sums}"
-    best = {name: 1e6 * min(times[name]) / len(values) for name in cores}
-    return best, next(iter(sums.values()))[0] / len(values)
+    median = {name: 1e6 * statistics.median(times[name]) / len(values) for name in cores}
+    return median, next(iter(sums.values()))[0] / len(values)
 
 
 def truths(catalogue: Conjunctions, row: F8) -> npt.NDArray[np.bool_]:

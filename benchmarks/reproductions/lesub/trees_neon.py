@@ -6,6 +6,7 @@ third subscription, and every third event, is of a second type.
 
 from __future__ import annotations
 
+import statistics
 from pathlib import Path
 from typing import Any
 
@@ -65,7 +66,7 @@ def measure(size: int) -> Line:
         "predicates that hold per event": float(held.mean()),
         "matches per event": len(event) / EVENTS,
         "equal to a plain evaluation": is_right,
-        "us per event": 1e6 * min(times["match"]) / EVENTS,
+        "us per event": 1e6 * statistics.median(times["match"]) / EVENTS,
     }
 
 

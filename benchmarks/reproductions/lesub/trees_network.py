@@ -6,6 +6,7 @@ fewer nodes than one of some of them, so what a tree of a dozen takes is a lower
 
 from __future__ import annotations
 
+import statistics
 import time
 from pathlib import Path
 from typing import Any
@@ -79,7 +80,7 @@ def run(scale: Scale, note: Note) -> Outcome:
         for name, core in cores.items():
             times[name].append(insertion_times(core, more))
     for name, core in cores.items():
-        lines.append(line(name, SIZE, core.bytes, 1e6 * min(times[name])))
+        lines.append(line(name, SIZE, core.bytes, 1e6 * statistics.median(times[name])))
     return Outcome(lines, decide(lines, largest), lambda path: draw(lines, path))
 
 

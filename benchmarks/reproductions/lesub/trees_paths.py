@@ -7,6 +7,7 @@ four attributes, most of which a subscription speaks of; it has a million nodes 
 from __future__ import annotations
 
 import itertools
+import statistics
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -95,7 +96,10 @@ def gough_line(about: str, workload: LeSubscribe, core: Gough, build_s: float, v
         "again": lambda: descend(again, tree.levels, arrays, leaf[: len(again)], work[: len(again)]),
         "alone": lambda: descend(values, tree.levels, arrays, leaf, work),
     }
-    best = {name: 1e6 * min(found) / len(values) for name, found in interleaved(calls, PASSES).items()}
+    median = {
+        name: 1e6 * statistics.median(found) / len(values)
+        for name, found in interleaved(calls, PASSES).items()
+    }
     return line(
         about,
         "gough",
@@ -104,8 +108,8 @@ def gough_line(about: str, workload: LeSubscribe, core: Gough, build_s: float, v
             "nodes": tree.node_count,
             "bytes": core.bytes,
             "build s": build_s,
-            "path alone us per event": best["alone"],
-            "path in caches us per event": best["again"],
+            "path alone us per event": median["alone"],
+            "path in caches us per event": median["again"],
             "levels per event": float(work[:, 0].mean()),
             "most levels": int(work[:, 0].max()),
             "comparisons per event": float(work[:, 1].mean()),

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import statistics
 import time
 from functools import partial
 from pathlib import Path
@@ -131,7 +132,7 @@ def queries(name: str, workload: str, lo: Any, hi: Any, points: Any) -> dict[str
         "nodes visited per event": float(visited.mean()),
         "share of nodes visited": float(visited.mean()) / len(tree.first_child),
         "greatest depth": greatest_depth(tree),
-        "us per event": 1e6 * min(times),
+        "us per event": 1e6 * statistics.median(times),
         "build s": build_s,
         "bytes per rectangle": tree.bytes / lo.shape[1],
         "equals brute force": is_exact(tree, lo, hi, points),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -32,7 +33,7 @@ PROPAGATION, PREFETCH, DYNAMIC, STATIC, COUNTING = (
 
 
 class Times(NamedTuple):
-    """Of one core, seconds per event; each the best of all passes.
+    """Of one core, seconds per event; each the median of all passes.
 
     Attributes
     ----------
@@ -100,7 +101,7 @@ def compile_all(makers: Mapping[str, Callable[[], TwoPhase]]) -> None:
 
 
 def timed(cores: Mapping[str, TwoPhase], events: Mapping[str, Any], passes: int) -> dict[str, Times]:
-    """Match events with each core in turn, `passes` times; the numbers of matches must be the same.
+    """Match events with each core in turn, `passes` times; the matches must be the same.
 
     Parameters
     ----------
@@ -128,7 +129,7 @@ def timed(cores: Mapping[str, TwoPhase], events: Mapping[str, Any], passes: int)
             if turn:
                 each = [one / len(rows) for one in (total, *core.seconds, int(core.counters[CHECKED]))]
                 found[name].append(Times(*each))
-    return {name: Times(*map(min, zip(*times, strict=True))) for name, times in found.items()}
+    return {name: Times(*map(statistics.median, zip(*times, strict=True))) for name, times in found.items()}
 
 
 def brute_force_count(workload: FixedAndFree, subscriptions: int, events: Any) -> int:

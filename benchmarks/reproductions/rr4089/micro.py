@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -66,17 +67,17 @@ class Cluster:
         assert hk.check_rows(self.rows, self.flags, self.shape[1], self.rest, self.found) == self.matching
 
 
-def best_of(ways: Mapping[str, Callable[[], None]], repeats: int = 1) -> dict[str, float]:
-    """Return the seconds of each, the best of `PASSES`, in turn."""
-    found = {name: float("inf") for name in ways}
+def median_of(ways: Mapping[str, Callable[[], None]], repeats: int = 1) -> dict[str, float]:
+    """Return the seconds of each, the median of `PASSES`, in turn."""
+    found: dict[str, list[float]] = {name: [] for name in ways}
     for turn in range(PASSES + 1):
         for name, way in ways.items():
             began = time.perf_counter()
             for _ in range(repeats):
                 way()
             if turn:
-                found[name] = min(found[name], (time.perf_counter() - began) / repeats)
-    return found
+                found[name].append((time.perf_counter() - began) / repeats)
+    return {name: statistics.median(seconds) for name, seconds in found.items()}
 
 
 def look_up_time(widths: list[tuple[int, ...]], subscriptions: Conjunctions | None, values: int) -> float:
@@ -97,12 +98,12 @@ def look_up_time(widths: list[tuple[int, ...]], subscriptions: Conjunctions | No
     )
     random = np.random.default_rng(1)
     rows = random.integers(0, values, (1_000, ATTRIBUTES)).astype(np.float64)
-    best = float("inf")
+    times: list[float] = []
     for _ in range(PASSES):
         core.seconds[:] = 0.0, 0.0
         core.match(rows)
-        best = min(best, core.seconds[1] / len(rows))
-    return best
+        times.append(core.seconds[1] / len(rows))
+    return statistics.median(times)
 
 
 def pairs(count: int) -> tuple[Conjunctions, int]:
@@ -148,12 +149,12 @@ def _loops(keep: Keep) -> list[Verdict]:
     for rest in (3, 5, 10):
         cluster = Cluster(100_000, rest)
         ways = {"special": partial(cluster.columns, 0), "generic": partial(cluster.columns, 0, False)}
-        times = best_of(ways, 5)
+        times = median_of(ways, 5)
         generic[rest] = keep("generic loop", rest, times["generic"]) / keep(
             "special loop", rest, times["special"]
         )
     many = Cluster(ENTRIES, 4)
-    by_layout = best_of({"columns": partial(many.columns, 0), "rows": many.by_rows})
+    by_layout = median_of({"columns": partial(many.columns, 0), "rows": many.by_rows})
     reads = np.zeros((2, many.rest), np.int64)
     hk.count_reads(many.words, many.flags, many.shape, many.rest, reads)
     lines_of_column = -(-ENTRIES // hk.UNFOLD)
@@ -161,7 +162,7 @@ def _loops(keep: Keep) -> list[Verdict]:
     for name, seconds in by_layout.items():
         keep(name, many.rest, seconds)
     wide = Cluster(ENTRIES, 10)
-    ahead = best_of({"first 3": partial(wide.columns, 3), "all": partial(wide.columns, 11)})
+    ahead = median_of({"first 3": partial(wide.columns, 3), "all": partial(wide.columns, 11)})
     some = keep("first 3 columns prefetched", 10, ahead["first 3"])
     every = keep("all columns prefetched", 10, ahead["all"])
     return [
@@ -207,7 +208,7 @@ def _look_ups(scale: Scale, note: Note, keep: Keep) -> list[Verdict]:
     retrieving = straight_line(TABLES, by_tables)[2]
     sizes = {n: Cluster(n, 4) for n in CLUSTERS}
     checking = [
-        keep("cluster", n, best_of({"": partial(one.columns, 3)}, max(1, 100_000 // n))[""])
+        keep("cluster", n, median_of({"": partial(one.columns, 3)}, max(1, 100_000 // n))[""])
         for n, one in sizes.items()
     ]
     checks = straight_line(CLUSTERS, checking)[2]

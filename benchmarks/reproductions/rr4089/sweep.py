@@ -135,7 +135,7 @@ def _points(
 
 
 def _deletion(core: TwoPhase, workload: FixedAndFree, size: int) -> float:
-    """Return the seconds that a deletion takes, the best batch's; what was deleted is inserted again."""
+    """Return the seconds that a deletion takes, the median batch's; what was deleted is inserted again."""
     assert isinstance(core, Dynamic)
     owners = np.linspace(0, size - 1, DELETED).astype(np.int64)
     numbers = np.flatnonzero(np.isin(core.store.owner[: core.store.bound], owners)).astype(np.int32)

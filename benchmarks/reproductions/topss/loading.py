@@ -80,7 +80,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
         for name, make in loaders().items()
         if count <= MOST.get(name, count)
     }
-    best, moved = interleaved(calls, passes_of(count))
+    median, moved = interleaved(calls, passes_of(count))
     return [
         {
             "matcher": name,
@@ -90,7 +90,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
             "us per subscription": 1e6 * seconds / count,
             "ids moved": moved[name],
         }
-        for name, seconds in best.items()
+        for name, seconds in median.items()
     ]
 
 

@@ -62,8 +62,8 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
             except CallerError:
                 continue
             cores[f"{name}{suffix}"] = core
-    best, _ = interleaved({name: partial(core.match, values) for name, core in cores.items()}, passes)
-    lines = [_line(name, catalogue, best[name] / EVENTS, EVENTS) for name in cores]
+    median, _ = interleaved({name: partial(core.match, values) for name, core in cores.items()}, passes)
+    lines = [_line(name, catalogue, median[name] / EVENTS, EVENTS) for name in cores]
     answers = {name: core.match(asked) for name, core in cores.items()}
     cores.clear()
     for name, make_database in DATABASES.items():
@@ -87,8 +87,8 @@ def ask(
     """Ask a database; return its line of the CSV, and its answer."""
     core = make()
     core.build(catalogue)
-    best, answers = interleaved({"": partial(core.match, values)}, 2)
-    line = _line(name, catalogue, best[""] / len(values), len(values))
+    median, answers = interleaved({"": partial(core.match, values)}, PASSES_FEW)
+    line = _line(name, catalogue, median[""] / len(values), len(values))
     table = "rows" if "sequential" in name else "subs_preds"
     line["rows"] = int(core.database.numbers(f"SELECT count(*) FROM {table}")[0])
     line["predicates evaluated"] = (
@@ -120,8 +120,8 @@ def predicate_phase(catalogue: Conjunctions) -> dict[str, float]:
     for core in cores.values():
         core.build(catalogue)
     calls = {name: partial(core.predicates.bits, values) for name, core in cores.items()}
-    best, _ = interleaved(calls, PASSES_MANY)
-    return {name: 1e3 * seconds / PREDICATE_EVENTS for name, seconds in best.items()}
+    median, _ = interleaved(calls, PASSES_MANY)
+    return {name: 1e3 * seconds / PREDICATE_EVENTS for name, seconds in median.items()}
 
 
 def run(scale: Scale, note: Note) -> Outcome:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -20,16 +21,16 @@ PAPER_SIZES = (1_000, 5_000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_
 def interleaved(
     calls: Mapping[str, Callable[[], Any]], passes: int
 ) -> tuple[dict[str, float], dict[str, Any]]:
-    """Call each in turn, `passes` times over; return the best seconds and the last answer of each."""
-    best = dict.fromkeys(calls, float("inf"))
+    """Call each in turn, `passes` times over; return the median seconds and the last answer of each."""
+    times: dict[str, list[float]] = {name: [] for name in calls}
     answers: dict[str, Any] = {}
     for _ in range(passes):
         for name, call in calls.items():
             answers.pop(name, None)
             begin = time.perf_counter()
             answers[name] = call()
-            best[name] = min(best[name], time.perf_counter() - begin)
-    return best, answers
+            times[name].append(time.perf_counter() - begin)
+    return {name: statistics.median(seconds) for name, seconds in times.items()}, answers
 
 
 def pairs(answer: tuple[Any, Any], below: int | None = None) -> list[tuple[int, int]]:

@@ -61,7 +61,7 @@ def measure(workloads: tuple[Topss, ...], size: int, events: int) -> list[dict[s
     for one in workloads:
         made |= {f"{one.name} {kind}": it for kind, it in built(one, drawn[one.name]).items()}
     calls = {name: partial(structure.bits, values[name.split()[0]]) for name, structure in made.items()}
-    best, answers = interleaved(calls, PASSES_MANY if size <= 100_000 else PASSES_FEW)
+    median, answers = interleaved(calls, PASSES_MANY if size <= 100_000 else PASSES_FEW)
     lines = []
     for name, structure in made.items():
         workload, kind = name.split()
@@ -79,7 +79,7 @@ def measure(workloads: tuple[Topss, ...], size: int, events: int) -> list[dict[s
                 "bit vector bytes": answers[name].shape[1],
                 "satisfied per event": float(np.unpackbits(answers[name]).sum()) / events,
                 "looked at per event": float(looked[0]) / events,
-                "ms per event": 1e3 * best[name] / events,
+                "ms per event": 1e3 * median[name] / events,
                 "bytes": structure.bytes,
                 "ns per insertion": float("nan"),
                 "ns per deletion": float("nan"),

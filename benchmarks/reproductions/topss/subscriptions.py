@@ -56,13 +56,13 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
         cores[name] = core
     bits = next(iter(cores.values())).predicates.bits(values)
     calls = {name: partial(core.count, bits) for name, core in cores.items()}
-    best, answers = interleaved(calls, PASSES_FEW if count > 100_000 else PASSES_MANY)
+    median, answers = interleaved(calls, PASSES_FEW if count > 100_000 else PASSES_MANY)
     owners = {
         name: (np.repeat(np.arange(EVENTS), np.diff(stops)), found[: stops[-1]].astype(np.int64))
         for name, (stops, found) in answers.items()
     }
     check_answers(owners, catalogue, values)
-    return [_line(name, core, bits, best[name], len(catalogue.attribute)) for name, core in cores.items()]
+    return [_line(name, core, bits, median[name], len(catalogue.attribute)) for name, core in cores.items()]
 
 
 def _line(name: str, core: Counting, bits: Any, seconds: float, rows: int) -> dict[str, Any]:
