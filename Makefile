@@ -6,6 +6,7 @@
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       compare the event scanner with the plain decoder, bounds checks on
+#   make peers                speed beside event-ruler and quamina (needs JDK, Maven, Go, npm); PEERS_FLAGS=--help
 #   make slow                 the tests that take long or much memory
 #   make matchers             the tests of the papers' matchers and experiments, which make test leaves out
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
@@ -16,7 +17,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
-.PHONY: demo test test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -78,6 +79,12 @@ durable-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/durable.py --kills $(KILLS)
 
 KILLS ?= 50,50
+
+PEERS_FLAGS ?= --keep
+
+peers: $(VENV)/.installed-demo
+	$(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS)
+	$(BIN)/python -m pubsub_cluster.benchmarks.figures
 
 lint: $(VENV)/.installed-dev
 	$(BIN)/ruff check .

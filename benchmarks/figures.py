@@ -13,8 +13,9 @@ import sys
 from collections.abc import Callable
 
 from pubsub_cluster.benchmarks import paper_figures
+from pubsub_cluster.benchmarks.peers import report
 from pubsub_cluster.benchmarks.pipeline_figures import very_large
-from pubsub_cluster.benchmarks.record import ROOT, read
+from pubsub_cluster.benchmarks.record import ROOT, read, rounded
 
 END = "<!-- /figures -->"
 _BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
@@ -41,9 +42,12 @@ def begin(block: str) -> str:
 
 def shown(value: str, unit: str = "") -> str:
     """Return a value as a person reads it."""
-    number = float(value)
-    text = f"{number:,.0f}" if abs(number) >= 1_000 else f"{number:.3g}"
-    return f"{text} {unit}".strip()
+    return f"{rounded(float(value))} {unit}".strip()
+
+
+def with_range(line: Line, unit: str = "") -> str:
+    """Return a line's value, followed by its range where it has one."""
+    return shown(line["value"], unit) + (f" ({line['spread']})" if line["spread"] else "")
 
 
 def is_met(value: str, target: str) -> bool | None:
@@ -78,11 +82,8 @@ def main_job() -> str:
     rows = read("main_job")
     lines = ["| what | measured | target |", "|---|---|---|"]
     for row in rows:
-        spread = f" ({row['spread']})" if row["spread"] else ""
         lines.append(
-            f"| {row['figure']} | {shown(row['value'], row['unit'])}{spread} | {row['target']} |".replace(
-                "  ", " "
-            )
+            f"| {row['figure']} | {with_range(row, row['unit'])} | {row['target']} |".replace("  ", " ")
         )
     return "\n".join([*lines, "", measured_on(rows, "main_job", "pubsub_cluster.benchmarks.main_job")])
 
@@ -95,7 +96,7 @@ def engine_targets() -> str:
         met = {True: "met", False: "missed", None: ""}[is_met(row["value"], row["target"])]
         lines.append(
             f"| {row['workload']} | {int(row['subscriptions']):,} | {row['figure']} | "
-            f"{shown(row['value'], row['unit'])} | {row['target']} | {met} |"
+            f"{with_range(row, row['unit'])} | {row['target']} | {met} |"
         )
     return "\n".join([*lines, "", measured_on(rows, "engine", "pubsub_cluster.benchmarks.suite")])
 
@@ -131,6 +132,8 @@ def engine_details() -> str:
         "floor": "floor, us",
         "multiple of the floor": "x floor",
         "index": "index bytes each",
+        "memory of everything": "total bytes each",
+        "cluster, share of two kernels' rate": "cluster / two kernels",
         "build": "build, s",
     }
     lines = [
@@ -138,7 +141,7 @@ def engine_details() -> str:
         "|---|---" + "|---" * len(names) + "|",
     ]
     for (workload, size), found in _by_run().items():
-        cells = [shown(found[name]["value"]) if name in found else "" for name in names]
+        cells = [with_range(found[name]) if name in found else "" for name in names]
         lines.append(f"| {workload} | {size:,} | {' | '.join(cells)} |")
     return "\n".join([*lines, "", measured_on(read("engine"), "engine", "pubsub_cluster.benchmarks.suite")])
 
@@ -148,9 +151,8 @@ def sigma() -> str:
     rows = read("sigma")
     lines = ["| what | measured | target | |", "|---|---|---|---|"]
     for row in rows:
-        spread = f" ({row['spread']})" if row["spread"] else ""
         met = {True: "met", False: "missed", None: ""}[is_met(row["value"], row["target"])]
-        measured = f"{shown(row['value'], row['unit'])}{spread}"
+        measured = with_range(row, row["unit"])
         lines.append(f"| {row['figure']} | {measured} | {row['target']} | {met} |".replace("  ", " "))
     return "\n".join([*lines, "", measured_on(rows, "sigma", "pubsub_cluster.benchmarks.sigma")])
 
@@ -158,16 +160,16 @@ def sigma() -> str:
 def text_search() -> str:
     """Return the figures of searches for many needles, attribute by attribute; the fastest one is bold."""
     rows = read("text_search")
-    found: dict[tuple[str, str, str, str], dict[str, str]] = {}
+    found: dict[tuple[str, str, str, str], dict[str, Line]] = {}
     for row in rows:
         search, _, figure = row["figure"].partition(", ")
         key = row["workload"], row["subscriptions"], figure, row["unit"]
-        found.setdefault(key, {})[search] = row["value"]
+        found.setdefault(key, {})[search] = row
     searches = list(dict.fromkeys(name for values in found.values() for name in values))
     lines = ["| attribute | needles | | " + " | ".join(searches) + " |", "|---" * (3 + len(searches)) + "|"]
     for (attribute, needles, figure, unit), values in found.items():
-        best = min(values.values(), key=float)
-        cells = [f"**{shown(value)}**" if value == best else shown(value) for value in values.values()]
+        best = min(values.values(), key=lambda row: float(row["value"]))
+        cells = [f"**{with_range(row)}**" if row is best else with_range(row) for row in values.values()]
         lines.append(f"| {attribute} | {int(needles):,} | {figure}, {unit} | {' | '.join(cells)} |")
     return "\n".join([*lines, "", measured_on(rows, "text_search", "pubsub_cluster.benchmarks.text_search")])
 
@@ -205,7 +207,7 @@ def trees() -> str:
             cells.append("" if chosen is None else shown(line["chosen / better"]["value"]))
         sizes = f"{shown(line['layout, bytes']['value'])} / {shown(line['S-tree, bytes']['value'])}"
         first = f"| {workload} | {int(size):,} | {shown(line['matches']['value'])} "
-        times = " | ".join(shown(line[f"{part}, time"]["value"]) for part in ("layout", "engine"))
+        times = " | ".join(with_range(line[f"{part}, time"]) for part in ("layout", "engine"))
         lines.append(f"{first}| {times} | {' | '.join(cells)} | {sizes} |")
     return "\n".join([*lines, "", measured_on(rows, "trees", "pubsub_cluster.benchmarks.trees --keep")])
 
@@ -218,7 +220,7 @@ def drift() -> str:
         met = {True: "met", False: "missed", None: ""}[is_met(row["value"], row["target"])]
         lines.append(
             f"| {row['workload']} | {int(row['subscriptions']):,} | {row['figure']} | "
-            f"{shown(row['value'], row['unit'])} | {row['target']} | {met} |"
+            f"{with_range(row, row['unit'])} | {row['target']} | {met} |"
         )
     return "\n".join([*lines, "", measured_on(rows, "drift", "pubsub_cluster.benchmarks.drift")])
 
@@ -228,11 +230,10 @@ def churn() -> str:
     rows = read("churn")
     lines = ["| workload | subscriptions | what | measured | target | |", "|---|---|---|---|---|---|"]
     for row in rows:
-        spread = f" ({row['spread']})" if row["spread"] else ""
         met = {True: "met", False: "missed", None: ""}[is_met(row["value"], row["target"])]
         lines.append(
             f"| {row['workload']} | {int(row['subscriptions']):,} | {row['figure']} | "
-            f"{shown(row['value'], row['unit'])}{spread} | {row['target']} | {met} |"
+            f"{with_range(row, row['unit'])} | {row['target']} | {met} |"
         )
     return "\n".join([*lines, "", measured_on(rows, "churn", CHURN_COMMANDS)])
 
@@ -327,6 +328,13 @@ def pipeline() -> str:
     return "\n".join([*_four_columns(rows, with_spread=True), "", measured_on(rows, "pipeline", command)])
 
 
+def peers(table: Callable[[list[Line]], str]) -> str:
+    """Return a table of the comparison with event-ruler and quamina."""
+    rows = read(report.CSV)
+    source = measured_on(rows, report.CSV, "pubsub_cluster.benchmarks.peers --keep")
+    return f"{table(rows)}\n\n{source}" if rows else source
+
+
 def _by_run() -> dict[tuple[str, int], dict[str, Line]]:
     """Return the engine's lines by workload and size, then by figure."""
     runs: dict[tuple[str, int], dict[str, Line]] = {}
@@ -336,6 +344,8 @@ def _by_run() -> dict[tuple[str, int], dict[str, Line]]:
 
 
 BLOCKS: dict[str, Callable[[], str]] = {
+    "peers-headline": lambda: peers(report.headline),
+    "peers": lambda: peers(report.details),
     "churn": churn,
     "reclaim": reclaim,
     "builds": builds,

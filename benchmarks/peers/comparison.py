@@ -1,0 +1,139 @@
+"""Run one workload at one size: the systems take turns on the same events, and their ids are checked."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Container, Sequence
+from random import Random
+from typing import NamedTuple
+
+import orjson
+
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.peers.contender import Answers, Contender
+from pubsub_cluster.benchmarks.peers.oracle import Oracle
+from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, RULER, System
+from pubsub_cluster.benchmarks.peers.workloads import Workload
+
+SEED = 1
+CHANGES = 100
+CHECKED = 30
+SINGLES, CLUSTER_SINGLES = 2_000, 200
+FIRST_EVENTS = 1_000
+ORJSON = "orjson.loads"
+Samples = dict[tuple[str, str], list[float]]
+"""By system and quantity, one value per round or per load."""
+
+
+class Settings(NamedTuple):
+    """Timed rounds, loads of Engine and event-ruler, a peer's time to load, and the time to warm up."""
+
+    rounds: int = 5
+    loads: int = 3
+    load_budget_s: float = 30.0
+    warm_up_s: float = 2.0
+
+
+def check(name: str, answers: Answers, expected: Answers, unsupported: Container[int]) -> None:
+    """Raise `WrongAnswer` unless a system matched exactly the expected rules that it supports."""
+    for at in sorted(answers.keys() & expected.keys()):
+        wanted = [number for number in expected[at] if number not in unsupported]
+        if answers[at] != wanted:
+            raise WrongAnswer(f"{name}: event {at} of a round matched rules {answers[at]}, expected {wanted}")
+
+
+class Comparison:
+    """The rules, event stream and samples of one run."""
+
+    def __init__(self, workload: Workload, size: int, settings: Settings) -> None:
+        draw = workload.draw(Random(SEED), size + CHANGES)
+        self._settings = settings
+        self._oracle = Oracle(draw.rules[:size])
+        self._new_rules = itertools.chain(draw.rules[size:], map(draw.rule, itertools.count(size + CHANGES)))
+        self._events = (orjson.dumps(draw.event(number)) for number in itertools.count())
+        self._round_size = {"batch": workload.events, "single": SINGLES, "change": CHANGES}
+        self._samples: Samples = defaultdict(list)
+
+    def run(self, systems: Sequence[System]) -> Samples:
+        """Measure the systems; raise `WrongAnswer` if one of them is wrong."""
+        warm_events = list(itertools.islice(self._events, self._round_size["batch"]))
+        with contextlib.ExitStack() as cleanup:
+            loaded = [self._start(system, warm_events, cleanup) for system in systems]
+            contenders = [one for one in loaded if one is not None]
+            for one in contenders:
+                one.warm_up(warm_events, self._settings.warm_up_s)
+            for command in self._round_size:
+                sys.stderr.write(f"  timing {command}\n")
+                self._round(command, contenders)  # not counted: the first use of a path compiles it
+                for one in contenders:
+                    one.process.wait_until_idle()
+                for _ in range(self._settings.rounds):
+                    for key, value in self._round(command, contenders).items():
+                        self._samples[key].append(value)
+            for one in contenders:
+                if one.system.name == CLUSTER:
+                    self._samples[CLUSTER, "fallback events"] = [one.process.call("fallbacks")]
+        return dict(self._samples)
+
+    def _start(self, system: System, events: list[bytes], cleanup: contextlib.ExitStack) -> Contender | None:
+        """Load a system, in a new process each time; return the last one, or None if it ran out of time."""
+        name, rules, samples = system.name, self._oracle.rules, self._samples
+        contender = None
+        for _ in range(self._settings.loads if name in (ENGINE, RULER) else 1):
+            sys.stderr.write(f"  loading {name}\n")
+            if contender is not None:
+                contender.process.close()
+            contender = Contender(system)
+            cleanup.callback(contender.process.close)
+            load = contender.load(rules, events[:FIRST_EVENTS], self._settings.load_budget_s)
+            samples[name, "rules loaded"] = [load.done]
+            if load.done < len(rules) - len(contender.unsupported):
+                samples[name, "load abandoned after"] = [self._settings.load_budget_s]
+                contender.process.close()
+                return None
+            first, _answers = contender.match("single", events[:1])
+            samples[name, "load"].append(load.done / load.cpu_s)
+            samples[name, "load and first match"].append(load.cpu_s + first.cpu_s)
+            contender.match("batch", events)
+            contender.process.wait_until_idle()
+            samples[name, "memory"].append(contender.process.memory_bytes() / 2**20)
+        return contender
+
+    def _round(self, command: str, contenders: list[Contender]) -> dict[tuple[str, str], float]:
+        """Give every system one turn on new events; return microseconds and matches per event."""
+        events = list(itertools.islice(self._events, self._round_size[command]))
+        first = len(self._oracle.rules)
+        new_rules = list(itertools.islice(self._new_rules, CHANGES if command == "change" else 0))
+        self._oracle.add(new_rules)
+        expected = {
+            at: [number for number in self._oracle.match(event) if number <= first + at]
+            for at, event in enumerate(events[:CHECKED])
+        }
+        values = {(ORJSON, command): _parse_us(events)} if command == "batch" else {}
+        for one in contenders:
+            name = one.system.name
+            if new_rules:
+                cost, answers = one.change(first, new_rules, events)
+            else:
+                limit = CLUSTER_SINGLES if (name, command) == (CLUSTER, "single") else None
+                cost, answers = one.match(command, events[:limit])
+            check(name, answers, expected, one.unsupported)
+            if not one.unsupported:  # beyond the oracle's events, the systems check each other
+                expected |= answers
+            values[name, command] = 1e6 * cost.cpu_s / cost.done
+            if command == "batch":
+                values[name, "matches"] = sum(map(len, answers.values())) / cost.done
+        return values
+
+
+def _parse_us(events: list[bytes]) -> float:
+    # Copies, because orjson.dumps leaves unused capacity between its results, which slows reading them.
+    lines = b"\n".join(events).split(b"\n")
+    begin_s = time.thread_time()
+    for line in lines:
+        orjson.loads(line)
+    return 1e6 * (time.thread_time() - begin_s) / len(lines)

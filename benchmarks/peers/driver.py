@@ -1,0 +1,99 @@
+"""Drives an `Engine` or a cluster with the protocol described in `process`. Public API, default settings."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from pubsub_cluster import Cluster, Engine
+from pubsub_cluster.shm.memory import give_back_memory
+
+BATCH = 1_000
+TIMEOUT_S = 600.0
+
+
+def _rules() -> Iterator[dict[str, str]]:
+    with Path("rules").open(encoding="utf-8") as lines:
+        for line in lines:
+            rule_id, _, expression = line.rstrip().partition(" ")
+            yield {"id": rule_id, "expr": expression}
+
+
+class EngineDriver:
+    """One method per command. Time budgets are ignored: this project always does all the work."""
+
+    def __init__(self, cleanup: contextlib.ExitStack) -> None:
+        self._cleanup = cleanup
+        self._events: list[bytes] = []
+        self._batches: list[bytes] = []
+        self._answers: list[list[str]] = []
+
+    def new(self) -> None:
+        self._matcher: Any = Engine()
+        self._match = self._matcher.match
+
+    def read(self) -> None:
+        self._events = events = Path("events").read_bytes().split(b"\n")
+        self._batches = [b"\n".join(events[first : first + BATCH]) for first in range(0, len(events), BATCH)]
+
+    def load(self) -> int:
+        results = self._matcher.subscribe_many(_rules())
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
+        return len(results)
+
+    def batch(self) -> int:
+        for batch in self._batches:
+            matches = self._matcher.publish(batch, ids=True)
+            if matches.refused:
+                raise ValueError(f"events were refused: {matches.refused}")
+            self._answers += map(matches.ids_of, range(len(matches.counts)))
+        return len(self._answers)
+
+    def single(self) -> int:
+        self._answers += map(self._match, self._events)
+        return len(self._answers)
+
+    def change(self) -> int:
+        for rule, event in zip(_rules(), self._events, strict=True):
+            self._matcher.subscribe(rule["expr"], id=rule["id"])
+            self._answers.append(self._match(event))
+        return len(self._answers)
+
+    def write(self) -> None:
+        Path("answers").write_text("".join(" ".join(ids) + "\n" for ids in self._answers))
+        self._events, self._batches, self._answers = [], [], []
+
+    def collect(self) -> None:
+        gc.collect()
+        give_back_memory()
+
+
+class ClusterDriver(EngineDriver):
+    """The same commands through a client of a cluster with one worker."""
+
+    def new(self) -> None:
+        cluster = self._cleanup.enter_context(Cluster(shards=1, replicas=1, start_timeout_s=TIMEOUT_S))
+        self._matcher = client = self._cleanup.enter_context(cluster.client(timeout_s=TIMEOUT_S))
+        self._match = lambda event: client.publish(event, ids=True).ids_of(0)
+
+    def fallbacks(self) -> int:
+        return int(self._matcher.status()["fallback_events"])
+
+
+def main() -> None:
+    """Serve commands until standard input is closed."""
+    with contextlib.ExitStack() as cleanup:
+        driver = {"engine": EngineDriver, "cluster": ClusterDriver}[sys.argv[1]](cleanup)
+        for line in sys.stdin:
+            sys.stdout.write(f"{getattr(driver, line.split()[0])() or 0}\n")
+            sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,62 @@
+"""Fetch and build the peers and the webhook examples with Maven, Go and npm, into ``build/peers``."""
+
+from __future__ import annotations
+
+import functools
+import shutil
+import subprocess
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from pubsub_cluster.benchmarks.peers.process import DriverError
+from pubsub_cluster.benchmarks.record import ROOT
+
+SOURCES = Path(__file__).resolve().parent
+BUILD = ROOT / "build" / "peers"
+WEBHOOKS_VERSION = "7.6.1"
+COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+# No concurrent collector threads, and no full collections just to grow the heap: both would cost CPU time.
+JVM_FLAGS = ("-XX:+UseSerialGC", "-Xms4g", "-Xmn128m")
+
+
+def _run(tool: str, *arguments: str | Path) -> None:
+    if shutil.which(tool) is None:
+        raise DriverError(f"{tool} is not on the PATH: install it, or select other workloads or systems")
+    BUILD.mkdir(parents=True, exist_ok=True)
+    done = subprocess.run([tool, *arguments], cwd=BUILD, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise DriverError(f"{tool} failed with status {done.returncode}:\n{done.stdout}{done.stderr}")
+
+
+@functools.cache
+def ruler_command() -> tuple[str, ...]:
+    """Build the event-ruler driver if its sources changed; return the command that starts it."""
+    source, target = SOURCES / "ruler", BUILD / "ruler"
+    built = target / "Driver.class"
+    if not built.exists() or any(path.stat().st_mtime > built.stat().st_mtime for path in source.iterdir()):
+        shutil.rmtree(target, ignore_errors=True)
+        _run("mvn", "-q", "-B", "-f", source / "pom.xml", COPY_JARS, f"-DoutputDirectory={target}")
+        _run("javac", "-cp", f"{target}/*", "-d", target, source / "Driver.java")
+    return ("java", *JVM_FLAGS, "-cp", f"{target}:{target}/*", "Driver")
+
+
+@functools.cache
+def quamina_command() -> tuple[str, ...]:
+    """Build the quamina driver; return the command that starts it."""
+    _run("go", "build", "-C", SOURCES / "quamina", "-buildvcs=false", "-o", BUILD / "quamina")
+    return (str(BUILD / "quamina"),)
+
+
+@functools.cache
+def webhook_payloads() -> list[dict[str, Any]]:
+    """Return the api.github.com examples of the npm package ``@octokit/webhooks-examples``."""
+    path = BUILD / f"octokit-webhooks-examples-{WEBHOOKS_VERSION}.tgz"
+    if not path.exists():
+        _run("npm", "pack", f"@octokit/webhooks-examples@{WEBHOOKS_VERSION}")
+    with tarfile.open(path) as archive:
+        index = archive.extractfile("package/api.github.com/index.json")
+        assert index is not None
+        return [payload for kind in orjson.loads(index.read()) for payload in kind["examples"]]

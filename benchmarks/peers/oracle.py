@@ -1,0 +1,75 @@
+"""A plain evaluator of the benchmark's rules that shares no code with the systems it checks."""
+
+from __future__ import annotations
+
+import fnmatch
+import itertools
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+import orjson
+
+from pubsub_cluster.benchmarks.peers.rules import Rule
+
+HOLDS: dict[str, Callable[[Any, Any], bool]] = {
+    "=": lambda value, constant: value == constant,
+    "in": lambda value, members: value in members,
+    "not in": lambda value, members: value not in members,
+    "range": lambda value, ends: ends[0] <= value <= ends[1],
+    "prefix": str.startswith,
+    "suffix": str.endswith,
+    "contains": lambda value, text: text in value,
+    "like": fnmatch.fnmatchcase,
+}
+
+
+def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the dotted path and value of every scalar in a document, except nulls."""
+    if isinstance(value, dict):
+        for name, inner in value.items():
+            yield from leaves(inner, f"{path}.{name}" if path else name)
+    elif isinstance(value, list):
+        for inner in value:
+            yield from leaves(inner, path)
+    elif value is not None:
+        yield path, value
+
+
+class Oracle:
+    """Rules numbered from 0, grouped by their leading equalities so that a million can be checked."""
+
+    def __init__(self, rules: Iterable[Rule]) -> None:
+        self.rules: list[Rule] = []
+        self._groups: dict[tuple[str, ...], dict[tuple[Any, ...], list[int]]] = defaultdict(dict)
+        self.add(rules)
+
+    def add(self, rules: Iterable[Rule]) -> None:
+        """Append rules."""
+        for rule in rules:
+            key = {path: constant for path, operator, constant in rule[:2] if operator == "="}
+            self._groups[tuple(key)].setdefault(tuple(key.values()), []).append(len(self.rules))
+            self.rules.append(rule)
+
+    def match(self, event: bytes) -> list[int]:
+        """Return the sorted numbers of the rules that a JSON document satisfies."""
+        values: dict[str, set[Any]] = defaultdict(set)
+        for path, value in leaves(orjson.loads(event)):
+            values[path].add(value)
+        return sorted(
+            number
+            for paths, groups in self._groups.items()
+            for key in itertools.product(*(values[path] for path in paths))
+            for number in groups.get(key, ())
+            if _satisfies(values, self.rules[number])
+        )
+
+
+def _satisfies(values: dict[str, set[Any]], rule: Rule) -> bool:
+    for path, operator, constant in rule:
+        for value in values[path]:
+            if HOLDS[operator](value, constant):
+                break
+        else:
+            return False
+    return True

@@ -1,0 +1,56 @@
+"""Rules in a neutral form, and their spelling for each system."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import orjson
+
+Condition = tuple[str, str, Any]
+"""Attribute path, operator and constant."""
+Rule = list[Condition]
+"""A conjunction."""
+Operators = Mapping[str, Callable[[Any], list[Any]]]
+
+QUAMINA_OPERATORS: Operators = {
+    "=": lambda value: [value],
+    "in": list,
+    "not in": lambda values: [{"anything-but": values}],
+    "prefix": lambda text: [{"prefix": text}],
+    "suffix": lambda text: [{"wildcard": f"*{text}"}],
+    "contains": lambda text: [{"wildcard": f"*{text}*"}],
+    "like": lambda text: [{"wildcard": text}],
+}
+RULER_OPERATORS: Operators = {
+    **QUAMINA_OPERATORS,
+    "suffix": lambda text: [{"suffix": text}],
+    "range": lambda ends: [{"numeric": [">=", ends[0], "<=", ends[1]]}],
+}
+
+
+def expression(rule: Rule) -> bytes:
+    """Return a rule in this project's text form."""
+    return " AND ".join([_comparison(*condition) for condition in rule]).encode()
+
+
+def _comparison(path: str, operator: str, constant: Any) -> str:
+    if operator == "range":
+        return f"{path} BETWEEN {constant[0]} AND {constant[1]}"
+    if isinstance(constant, list):
+        return f"{path} {operator.upper()} ({b', '.join(map(orjson.dumps, constant)).decode()})"
+    return f"{path} {operator.upper()} {orjson.dumps(constant).decode()}"
+
+
+def pattern(operators: Operators, rule: Rule) -> bytes | None:
+    """Return a rule as a peer's JSON pattern, or None if the peer lacks one of its operators."""
+    root: dict[str, Any] = {}
+    for path, operator, constant in rule:
+        if operator not in operators:
+            return None
+        *parents, leaf = path.split(".")
+        node = root
+        for parent in parents:
+            node = node.setdefault(parent, {})
+        node[leaf] = operators[operator](constant)
+    return orjson.dumps(root)

@@ -1,0 +1,46 @@
+"""The compared systems and the configuration that each peer gets on each workload."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable
+from typing import NamedTuple
+
+from pubsub_cluster.benchmarks.peers import fetch, rules
+
+ENGINE, CLUSTER, RULER, QUAMINA = SYSTEMS = ("engine", "cluster", "event-ruler", "quamina")
+RULER_VARIANTS = tuple(
+    f"{RULER}:{options}"
+    for options in ("default", "reuse", "unstructured", "reuse+unstructured", "flat", "reuse+flat")
+)
+RULER_BEST = {"W0": "unstructured", "SERVICE": "reuse+unstructured"}
+"""The variant that matches fastest, where it is not the default; ``--survey`` compares them."""
+SELECTIVE_KEY = {"SERVICE": "service", "WEBHOOKS": "repository", "WEBHOOKS-WIDE": "repository"}
+"""Both peers test fields in name order, and are far faster when the selective one sorts first."""
+
+
+class System(NamedTuple):
+    """How to start a system and how to write its input."""
+
+    name: str
+    command: tuple[str, ...]
+    spell: Callable[[rules.Rule], bytes | None] = rules.expression
+    renamed_key: str = ""
+
+    def adapt(self, document: bytes) -> bytes:
+        """Rename the selective key of a pattern or event so that it sorts first."""
+        key = self.renamed_key.encode()
+        return document.replace(b'"%s":' % key, b'"_%s":' % key) if key else document
+
+
+def configure(name: str, workload: str) -> System:
+    """Return one of `SYSTEMS` or `RULER_VARIANTS` set up for a workload, building its driver if necessary."""
+    if name in (ENGINE, CLUSTER):
+        return System(name, (sys.executable, "-m", "pubsub_cluster.benchmarks.peers.driver", name))
+    if name == QUAMINA:
+        command, operators = fetch.quamina_command(), rules.QUAMINA_OPERATORS
+    else:
+        options = name.partition(":")[2] or RULER_BEST.get(workload, "default")
+        command, operators = (*fetch.ruler_command(), *options.split("+")), rules.RULER_OPERATORS
+    return System(name, command, functools.partial(rules.pattern, operators), SELECTIVE_KEY.get(workload, ""))

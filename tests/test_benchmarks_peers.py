@@ -1,0 +1,95 @@
+"""The comparison with other matchers, as far as it runs without Java, Go and npm."""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from pathlib import Path
+from random import Random
+
+import orjson
+import pytest
+
+from pubsub_cluster.benchmarks import record
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.peers import report, rules, workloads
+from pubsub_cluster.benchmarks.peers.comparison import Comparison, Samples, Settings, check
+from pubsub_cluster.benchmarks.peers.oracle import Oracle
+from pubsub_cluster.benchmarks.peers.process import DriverError
+from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, QUAMINA, RULER, System, configure
+
+DIGESTS = {"W0": "95de4884fc6f", "SERVICE": "7ac6a591c880", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
+
+
+def compare(*systems: System) -> Samples:
+    workload = workloads.WORKLOADS["NESTED"]._replace(events=1_200)
+    return Comparison(workload, 3_000, Settings(rounds=2, loads=1, warm_up_s=0)).run(systems)
+
+
+@pytest.mark.parametrize("name", DIGESTS)
+def test_workloads_do_not_change(name: str) -> None:
+    draw = workloads.WORKLOADS[name].draw(Random(1), 200)
+    texts = [rules.expression(rule).decode() for rule in draw.rules]
+    events = [draw.event(number) for number in range(50)]
+    assert hashlib.sha256(orjson.dumps([texts, events])).hexdigest()[:12] == DIGESTS[name]
+
+
+def test_one_webhook_rule_in_a_thousand_matches_its_payload(monkeypatch: pytest.MonkeyPatch) -> None:
+    payload = {"action": "opened", "repository": {"full_name": "a/b"}, "issue": {"labels": [{"name": "bug"}]}}
+    monkeypatch.setattr(workloads, "webhook_payloads", lambda: [payload, {"zen": "no repository"}])
+    oracle = Oracle(workloads.WORKLOADS["WEBHOOKS"].draw(Random(1), 2_500).rules)
+    assert oracle.match(orjson.dumps(payload)) == [0, 1_000, 2_000]
+    assert oracle.match(orjson.dumps({**payload, "issue": {}})) == []
+
+
+def test_patterns_are_nested_and_unsupported_rules_left_out() -> None:
+    rule: rules.Rule = [("a.b", "not in", ["x"]), ("a.c", "range", (1, 2))]
+    expected = {"a": {"b": [{"anything-but": ["x"]}], "c": [{"numeric": [">=", 1, "<=", 2]}]}}
+    assert rules.pattern(rules.RULER_OPERATORS, rule) == orjson.dumps(expected)
+    assert rules.pattern(rules.QUAMINA_OPERATORS, rule) is None
+
+
+@pytest.mark.parametrize("wrong", [[], [1], [2, 3], [1, 1, 4], [1, 4, 7]])
+def test_ids_are_compared(wrong: list[int]) -> None:
+    check("peer", {0: [1, 4]}, {0: [1, 4, 7], 1: [2]}, unsupported={7})
+    with pytest.raises(WrongAnswer, match="peer: event 0"):
+        check("peer", {0: wrong}, {0: [1, 4, 7]}, unsupported={7})
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(600)  # may compile the kernels
+def test_engine_and_cluster_are_measured() -> None:
+    samples = compare(configure(ENGINE, "NESTED"), configure(CLUSTER, "NESTED"))
+    for system in (ENGINE, CLUSTER):
+        assert all(min(samples[system, quantity]) > 0 for quantity in report.COLUMNS)
+        assert len(samples[system, "change"]) == 2
+    assert samples[CLUSTER, "fallback events"] == [0]
+
+
+@pytest.mark.timeout(600)
+def test_a_system_that_drops_a_condition_is_caught() -> None:
+    with pytest.raises(WrongAnswer):
+        compare(configure(ENGINE, "NESTED")._replace(spell=lambda rule: rules.expression(rule[:1])))
+
+
+def test_a_driver_that_ends_is_reported() -> None:
+    with pytest.raises(DriverError, match="peer driver ended during 'new'"):
+        compare(System("peer", (sys.executable, "-c", "")))
+
+
+def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    samples: Samples = {
+        (ENGINE, "batch"): [1, 9, 2],
+        (RULER, "batch"): [10, 18, 40],
+        (ENGINE, "load"): [5_000],
+        (RULER, "load"): [8_000],
+        (QUAMINA, "rules loaded"): [1_234],
+        (QUAMINA, "load abandoned after"): [30],
+    }
+    monkeypatch.setattr(record, "RESULTS", tmp_path)
+    record.write(report.CSV, report.figures_of("W0", 100_000, samples))
+    lines = record.read(report.CSV)
+    for text in ("| **2** / 18 |", "| 5,000 / **8,000** |", "quamina loaded only 1,234 rules in 30 s"):
+        assert text in report.headline(lines)
+    for text in ("| 2 (1 to 9) |", "| 10 (2 to 20) |", "loaded only 1,234 rules"):
+        assert text in report.details(lines)
