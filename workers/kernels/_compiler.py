@@ -7,13 +7,17 @@ types and only as far as LLVM IR; the kernel that links it is optimised as a who
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+import gc
+import inspect
+from collections.abc import Callable, Iterator
 from typing import Any
 
-from numba.core import codegen, compiler, registry, types
+from numba.core import codegen, compiler, registry, typed_passes, types, untyped_passes
 from numba.core.compiler_lock import global_compiler_lock
 
 from pubsub_cluster.workers.kernels import _cache
+from pubsub_cluster.workers.kernels._passes import LeanLowering, MemoizedTyping
 
 
 class _HelperLibrary(codegen.JITCodeLibrary):
@@ -26,7 +30,23 @@ class _HelperLibrary(codegen.JITCodeLibrary):
         self._finalized = True
 
 
-class _HelperCompiler(compiler.Compiler):
+class _KernelCompiler(compiler.Compiler):
+    def define_pipelines(self) -> Any:
+        self.state.typingctx = MemoizedTyping(self.state.typingctx)
+        (pipeline,) = super().define_pipelines()
+        needless: list[Any] = [typed_passes.NopythonRewrites]  # fuses array expressions, which allocate
+        if not any(map(inspect.iscode, self.state.func_id.code.co_consts)):
+            needless.append(untyped_passes.InlineClosureLikes)
+        pipeline.passes = [
+            (LeanLowering if step is typed_passes.NativeLowering else step, description)
+            for step, description in pipeline.passes
+            if step not in needless
+        ]
+        pipeline.finalize()
+        return [pipeline]
+
+
+class _HelperCompiler(_KernelCompiler):
     def compile_extra(self, func: Any) -> Any:
         context = self.state.targetctx
         self.state.library = _HelperLibrary(context.codegen(), func.__qualname__)
@@ -37,19 +57,17 @@ class _HelperCompiler(compiler.Compiler):
         return result._replace(entry_point=key)
 
 
-class _Dispatcher(registry.CPUDispatcher):
-    def get_call_template(self, args: Any, kws: Any) -> Any:
-        """Type a call without specialising on constants; LLVM propagates them when it inlines."""
-        plain = {name: types.unliteral(argument) for name, argument in dict(kws).items()}
-        return super().get_call_template(tuple(map(types.unliteral, args)), plain)
-
-
-class Helper(_Dispatcher):
+class Helper(registry.CPUDispatcher):
     """A function that only kernels call."""
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
         options = {**options, "no_cpython_wrapper": True}
         super().__init__(function, targetoptions=options, pipeline_class=_HelperCompiler)
+
+    def get_call_template(self, args: Any, kws: Any) -> Any:
+        """Type a call without specialising on constants; LLVM propagates them when it inlines."""
+        plain = {name: types.unliteral(argument) for name, argument in dict(kws).items()}
+        return super().get_call_template(tuple(map(types.unliteral, args)), plain)
 
     def add_overload(self, cres: Any) -> None:
         """Register a compile result for kernels, but not for calls from Python."""
@@ -60,12 +78,18 @@ class Helper(_Dispatcher):
         raise TypeError(f"only kernels can call {self.py_func.__qualname__}")
 
 
-class Kernel(_Dispatcher):
+class Kernel(registry.CPUDispatcher):
     """A function that Python calls. One process compiles it while the others wait and load the result."""
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
-        super().__init__(function, targetoptions=dict(options))
+        self._helper = Helper(function, options)
+        super().__init__(function, targetoptions=dict(options), pipeline_class=_KernelCompiler)
         self._cache: _cache.KernelCache = _cache.KernelCache(function)
+
+    @property
+    def _numba_type_(self) -> Any:
+        """Let other kernels call this one as a helper: they need neither its wrapper nor its machine code."""
+        return self._helper._numba_type_
 
     def compile(self, sig: Any) -> Any:
         """Load or compile the code for some argument types and return its entry point."""
@@ -73,7 +97,19 @@ class Kernel(_Dispatcher):
             return self.overloads[sig].entry_point
         with global_compiler_lock:
             name = self._cache.file_name(sig, self.targetctx)
-            if self.is_compiling or _cache.STORE.read(name) is not None:
+            if _cache.STORE.read(name) is not None:
                 return super().compile(sig)
-            with _cache.STORE.lock(name):
+            with _cache.STORE.lock(name), _collection_paused():
                 return super().compile(sig)
+
+
+@contextlib.contextmanager
+def _collection_paused() -> Iterator[None]:
+    """Pause the garbage collector, which would scan the compiler's many live objects again and again."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
