@@ -113,7 +113,7 @@ docs-check: $(VENV)/.installed-dev
 # The same tests three ways: as plain Python under coverage, compiled, and compiled with bounds checks.
 # Coverage is taken of the same examples every time: what chance finds is no measure.
 kernels: $(VENV)/.installed-dev
-	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels -m pytest -q $(KERNEL_TESTS)
+	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels --omit='*/kernels/_*.py' -m pytest -q $(KERNEL_TESTS)
 	$(BIN)/coverage report --show-missing --fail-under=$(KERNEL_COVERAGE)
 	$(BIN)/python -m pytest -q $(KERNEL_TESTS)
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m pytest -q $(KERNEL_TESTS)

@@ -178,25 +178,15 @@ def check_pinning() -> Finding:
 
 def check_kernel_cache() -> Finding:
     """Where compiled kernels are kept between starts."""
-    folder = kernel_cache_root()
-    place = next((path for path in (folder, *folder.parents) if path.exists()), folder)
-    if os.access(place, os.W_OK | os.X_OK) and place.is_dir():
-        return Finding("kernel cache", OK, str(folder), required=False)
-    return Finding(
-        "kernel cache",
-        WARNING,
-        f"{folder} cannot be written: every start compiles anew",
-        "Set PUBSUB_CLUSTER_CACHE to a folder of your own.",
-        required=False,
-    )
+    from pubsub_cluster.workers.kernel_store import CACHE_VARIABLE, KernelStore, cache_roots
 
-
-def kernel_cache_root() -> Path:
-    """Return the folder that compiled kernels are kept below."""
-    for variable in ("PUBSUB_CLUSTER_CACHE", "XDG_CACHE_HOME"):
-        if os.environ.get(variable):
-            return Path(os.environ[variable])
-    return Path.home() / ".cache"
+    store = KernelStore(cache_roots())
+    seen = [f"{folder} cannot be used" for folder in store.ignored]
+    seen += [str(folder) if folder == store.writable else f"{folder} (read-only)" for folder in store.folders]
+    if store.folders and store.folders[0].parent == cache_roots()[0]:
+        return Finding("kernel cache", OK, "; ".join(seen), required=False)
+    remedy = f"Set {CACHE_VARIABLE} to a folder that only you or root can write to."
+    return Finding("kernel cache", WARNING, "; ".join(seen), remedy, required=False)
 
 
 def check_data_dir(data_dir: Path) -> Finding:

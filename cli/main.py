@@ -39,6 +39,7 @@ COMMANDS: dict[str, str] = {
     "pipeline": "pubsub_cluster.cli.pipeline.command:pipeline",
     "bench": "pubsub_cluster.cli.bench:bench",
     "reproduce": "pubsub_cluster.cli.reproduce:reproduce",
+    "precompile": "pubsub_cluster.cli.precompile:precompile",
     "doctor": "pubsub_cluster.cli.doctor:doctor",
     "demo": "pubsub_cluster.cli.demo.command:demo",
 }

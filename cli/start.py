@@ -7,7 +7,6 @@ start. With ``--supervise`` a supervisor (`coordinator.supervisor`) stands betwe
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import select
@@ -25,7 +24,7 @@ from pubsub_cluster.cli.render import counted
 from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from pubsub_cluster.client import Client
     from pubsub_cluster.coordinator.config import ClusterConfig
@@ -33,8 +32,6 @@ if TYPE_CHECKING:
 READY_WAIT_S_MAX = 120.0
 STOP_WAIT_S_MAX = 60.0
 POLL_S = 0.05
-SLOW_START_S = 3.0
-SLOW_START_NOTE = "Compiling kernels, first start only ..."
 LOG_NAME = "coordinator.log"
 LOG_TAIL_LINES = 8
 
@@ -127,14 +124,9 @@ def _run_here(config: ClusterConfig, as_json: bool) -> int:
     from pubsub_cluster.coordinator.running import run_coordinator
 
     note(f"Starting {counted(config.workers, 'worker')} on {config.data_dir} ...")
-    with contextlib.ExitStack() as stack:
-        stack.enter_context(saying_why_it_takes_long())
-
-        def on_ready(status: dict[str, Any]) -> None:
-            stack.close()
-            _print_ready(config, status, as_json, "Ctrl-C stops it.")
-
-        exit_code = run_coordinator(config, on_ready=on_ready)
+    exit_code = run_coordinator(
+        config, on_ready=lambda status: _print_ready(config, status, as_json, "Ctrl-C stops it.")
+    )
     note("Stopped.")
     return exit_code
 
@@ -148,7 +140,7 @@ def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
     told: dict[str, Any] = {}
 
     def take_news() -> None:
-        with os.fdopen(read_fd, "rb") as news, saying_why_it_takes_long():
+        with os.fdopen(read_fd, "rb") as news:
             told.update(json.loads(news.readline() or b"{}"))
         if "ready" in told:
             _print_ready(config, told["ready"], as_json, "Ctrl-C stops it.")
@@ -186,7 +178,7 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
             assert child.stdin is not None
             child.stdin.write(json.dumps(config.to_json()).encode())
             child.stdin.close()
-            line = _await_news(news)
+            line = _await_news(news, log)
         except BaseException:
             child.terminate()  # Ctrl-C: a cluster that nobody was told about must not stay
             raise
@@ -205,45 +197,26 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
     )
 
 
-def _await_news(news: BinaryIO) -> bytes:
-    """Return the line that the coordinator writes when it is ready or cannot start; empty without any."""
-    with saying_why_it_takes_long():
-        has_news = select.select([news], [], [], READY_WAIT_S_MAX)[0]
-    return news.readline() if has_news else b""
+def _await_news(news: BinaryIO, log: Path) -> bytes:
+    """Return the line that the coordinator writes when it is ready or cannot start; empty without any.
 
-
-@contextlib.contextmanager
-def saying_why_it_takes_long(say: Callable[[str], None] = note) -> Iterator[None]:
-    """Say that kernels are being compiled when what is within takes more than `SLOW_START_S` for that reason.
-
-    That is so on a machine's first start only: compiled kernels are kept.
+    Meanwhile the workers' compile progress is copied from the log to standard error.
     """
-    begin_s = time.time()
+    from pubsub_cluster.workers.compile_progress import PREFIX
 
-    def look() -> None:
-        if _is_compiling(begin_s):
-            say(SLOW_START_NOTE)
-
-    timer = threading.Timer(SLOW_START_S, look)
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
-
-
-def _is_compiling(since_s: float) -> bool:
-    """Say whether the cache of kernels is empty, or something has been put into it since an instant."""
-    from pubsub_cluster.cli.doctor_checks import kernel_cache_root
-
-    root = kernel_cache_root()
-    folder = root / "pubsub-cluster" if (root / "pubsub-cluster").is_dir() else root
-    try:
-        written_s = [path.stat().st_mtime for path in folder.rglob("*.nbi")]
-    except OSError:
-        return False
-    return not written_s or max(written_s) >= since_s
+    deadline_s = time.monotonic() + READY_WAIT_S_MAX
+    shown = set()
+    with log.open(errors="replace") as lines:
+        while time.monotonic() < deadline_s:
+            has_news = select.select([news], [], [], POLL_S)[0]
+            for line in lines.readlines():
+                if line.startswith(PREFIX) and line not in shown:
+                    shown.add(line)
+                    note(line.rstrip())
+                    deadline_s = time.monotonic() + READY_WAIT_S_MAX
+            if has_news:
+                return news.readline()
+    return b""
 
 
 def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, how_to_stop: str) -> None:

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -75,6 +74,7 @@ def test_all_commands_are_there() -> None:
         "forget",
         "match",
         "explain",
+        "precompile",
         "doctor",
         "resize",
         "backup",
@@ -289,24 +289,6 @@ def test_a_background_start_that_is_interrupted_leaves_nothing(
     result = CliRunner().invoke(cli, ["start", "--detach", "--data", str(tmp_path / "data")])
     assert result.exit_code == 130
     assert children[0].wait(timeout=60) == -signal.SIGTERM
-
-
-def test_a_long_start_says_why_only_when_kernels_are_compiled(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    from pubsub_cluster.cli import start
-
-    monkeypatch.setenv("PUBSUB_CLUSTER_CACHE", str(tmp_path))
-    monkeypatch.setattr(start, "SLOW_START_S", 0.0)
-    said: list[str] = []
-    told = threading.Event()
-    with start.saying_why_it_takes_long(lambda text: (said.append(text), told.set())):
-        assert told.wait(timeout=60)
-    assert said == [start.SLOW_START_NOTE]
-    index = tmp_path / "kernel.nbi"
-    index.touch()
-    assert not start._is_compiling(index.stat().st_mtime + 1)
-    assert start._is_compiling(index.stat().st_mtime)
 
 
 def test_a_restore_without_anybody_to_ask_says_how(tmp_path: Path) -> None:

@@ -67,3 +67,16 @@ def test_root_is_trusted_and_other_users_are_not(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(os, "getuid", lambda: 54_321)
     for owner, expected in ((0, True), (54_321, True), (54_322, False)):
         assert is_trusted(os.stat_result((0o644, 0, 0, 1, owner, 0, 0, 0, 0, 0))) == expected
+
+
+def test_a_read_only_root_is_read_and_the_next_one_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    image, home = tmp_path / "image", tmp_path / "home"
+    KernelStore([image]).write("a", b"code")
+    # Permission bits would not stop root.
+    monkeypatch.setattr(os, "access", lambda path, mode: mode != os.W_OK or path.parent != image)
+    alone, both = KernelStore([image]), KernelStore([image, home])
+    assert alone.read("a") == both.read("a") == b"code"
+    assert not alone.write("b", b"more") and both.write("b", b"more")
+    assert (alone.read("b"), both.read("b")) == (None, b"more")

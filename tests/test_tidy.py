@@ -76,7 +76,7 @@ CONFINED = {
     "re2": ("language/",),
     "sigma": ("sigma_rules/", "benchmarks/"),
     "yaml": ("sigma_rules/",),
-    "pickle": (),
+    "pickle": ("workers/kernels/_cache.py",),  # Numba's format for machine code, from trusted files only
     "marshal": (),
     "cloudpickle": (),
 }

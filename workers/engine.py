@@ -284,6 +284,7 @@ class MatchEngine:
 
         def match() -> None:
             base.match(base.encode(batch), 1)
+            base.observe(base.encode(batch), 1)  # shares helpers, which another process would compile again
 
         def match_delta() -> None:
             keyed = KeyedRows(self._catalogue, base.layout, base.lookup)
@@ -291,12 +292,7 @@ class MatchEngine:
             one_pair = frozen(np.zeros(1, np.int32))
             self._merge((np.zeros(2, np.int64), _NONE), base.row_catalogue, (one_pair, one_pair), 0)
 
-        def observe() -> None:
-            base.observe(base.encode(batch), 1)
-
-        compile_together(
-            {"match": match, "encode": warm_up_encoder, "delta": match_delta, "observe": observe}
-        )
+        compile_together({"match": match, "encode": warm_up_encoder, "delta": match_delta})
 
     def _attach(self, generation: int, layout: LayoutView, base_rows: int, partition_mine: U1 | None) -> None:
         mine = np.ones(len(layout.partition_cost), np.uint8) if partition_mine is None else partition_mine

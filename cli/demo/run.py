@@ -27,7 +27,6 @@ from pubsub_cluster.cli.demo.figure import FigureData, draw
 from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.progress import Progress
 from pubsub_cluster.cli.render import counted
-from pubsub_cluster.cli.start import saying_why_it_takes_long
 from pubsub_cluster.language.errors import CallerError, ClusterError, PubSubError
 from pubsub_cluster.pipeline.flight_tables import data_folder
 
@@ -214,8 +213,7 @@ def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator
         data_dir = options.output_dir / f"cluster-{os.getpid()}"
     with contextlib.ExitStack() as stack:
         made = Cluster(data_dir=data_dir, shards=options.shards, replicas=1, schema=flights.schema())
-        with saying_why_it_takes_long(screen.say):
-            cluster = stack.enter_context(made)
+        cluster = stack.enter_context(made)
         screen.say("processes: " + screen.processes(cluster.pids()))
         screen.say("kill -9 a worker at any time: the result stays the same")
         screen.took()

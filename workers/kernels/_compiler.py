@@ -13,11 +13,29 @@ import inspect
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import numba
 from numba.core import codegen, compiler, registry, typed_passes, types, untyped_passes
 from numba.core.compiler_lock import global_compiler_lock
 
+from pubsub_cluster.workers.compile_progress import CompileProgress
 from pubsub_cluster.workers.kernels import _cache
 from pubsub_cluster.workers.kernels._passes import LeanLowering, MemoizedTyping
+
+NUMBA_TESTED_MAX = (0, 68)
+"""The pipelines below override internals of Numba, so a later release compiles with its own pipeline."""
+KERNELS: list[Kernel] = []
+"""Every kernel that has been imported."""
+
+_PROGRESS = CompileProgress(_cache.STORE)
+
+
+def target_cpu() -> str:
+    """Return LLVM's name of the processor that kernels are compiled for."""
+    return str(registry.cpu_target.target_context.codegen().magic_tuple()[1])
+
+
+def _if_tested(pipeline: type) -> Any:
+    return pipeline if numba.version_info.short <= NUMBA_TESTED_MAX else compiler.Compiler
 
 
 class _HelperLibrary(codegen.JITCodeLibrary):
@@ -62,7 +80,7 @@ class Helper(registry.CPUDispatcher):
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
         options = {**options, "no_cpython_wrapper": True}
-        super().__init__(function, targetoptions=options, pipeline_class=_HelperCompiler)
+        super().__init__(function, targetoptions=options, pipeline_class=_if_tested(_HelperCompiler))
 
     def get_call_template(self, args: Any, kws: Any) -> Any:
         """Type a call without specialising on constants; LLVM propagates them when it inlines."""
@@ -83,13 +101,18 @@ class Kernel(registry.CPUDispatcher):
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
         self._helper = Helper(function, options)
-        super().__init__(function, targetoptions=dict(options), pipeline_class=_KernelCompiler)
+        super().__init__(function, targetoptions=dict(options), pipeline_class=_if_tested(_KernelCompiler))
         self._cache: _cache.KernelCache = _cache.KernelCache(function)
+        KERNELS.append(self)
 
     @property
     def _numba_type_(self) -> Any:
         """Let other kernels call this one as a helper: they need neither its wrapper nor its machine code."""
         return self._helper._numba_type_
+
+    def cache_files(self) -> list[str]:
+        """Return the cache's file name for each signature that this process has used."""
+        return [self._cache.file_name(signature, self.targetctx) for signature in self.overloads]
 
     def compile(self, sig: Any) -> Any:
         """Load or compile the code for some argument types and return its entry point."""
@@ -99,7 +122,10 @@ class Kernel(registry.CPUDispatcher):
             name = self._cache.file_name(sig, self.targetctx)
             if _cache.STORE.read(name) is not None:
                 return super().compile(sig)
+            _PROGRESS.missing()
             with _cache.STORE.lock(name), _collection_paused():
+                if _cache.STORE.read(name) is None:
+                    _PROGRESS.compiling(self.py_func.__name__)
                 return super().compile(sig)
 
 

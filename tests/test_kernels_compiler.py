@@ -1,0 +1,113 @@
+"""The shortened compiler pipeline computes what Numba's own does, and its results are cached correctly."""
+
+from __future__ import annotations
+
+import gc
+from collections import namedtuple
+from pathlib import Path
+from typing import Any
+
+import numba
+import numpy as np
+import pytest
+
+from pubsub_cluster.workers.compile_progress import INTERVAL_S, PREFIX, PROGRESS_VARIABLE, CompileProgress
+from pubsub_cluster.workers.kernel_store import KernelStore
+from pubsub_cluster.workers.kernels import _cache, _compiler
+from pubsub_cluster.workers.kernels._jit import kernel, leaf
+
+pytestmark = pytest.mark.skipif(numba.config.DISABLE_JIT, reason="nothing is compiled")
+
+
+@pytest.fixture(autouse=True)
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KernelStore:
+    empty = KernelStore([tmp_path])
+    monkeypatch.setattr(_cache, "STORE", empty)
+    monkeypatch.setattr(_compiler, "KERNELS", [])
+    monkeypatch.setattr(_compiler, "_PROGRESS", CompileProgress(empty))
+    monkeypatch.delenv(PROGRESS_VARIABLE, raising=False)
+    return empty
+
+
+def shuffle(source: Any, indices: Any, out: Any, count: Any) -> Any:
+    previous = source[-1]
+    while count > 0:
+        count -= 1
+        out[indices[count]] += previous
+        previous = source[indices[count]]
+    return previous
+
+
+@pytest.mark.parametrize(
+    ("source_type", "index_type", "out_type", "step"),
+    [("i8", "i1", "u1", 1), ("i1", "u1", "f8", 1), ("u4", "u8", "i8", 1), ("f4", "i8", "i2", 2)],
+)
+def test_array_access_agrees_with_numba(source_type: str, index_type: str, out_type: str, step: int) -> None:
+    random = np.random.default_rng(1)
+    source = random.integers(-500, 500, 300 * step).astype(source_type)[::step]
+    indices = random.integers(0, 256, 100).astype(index_type)  # negative as int8
+    ours, theirs = np.zeros((2, 300), out_type)
+    assert kernel(shuffle)(source, indices, ours, 100) == numba.njit(shuffle)(source, indices, theirs, 100)
+    assert ours.tolist() == theirs.tolist()
+    assert gc.isenabled()
+
+
+@leaf
+def item(values: Any, index: Any) -> Any:
+    return values[index]
+
+
+def first_two(values: Any) -> Any:
+    return item(values, 0) + item(values, 1)
+
+
+def test_a_helper_is_compiled_once_for_all_constants() -> None:
+    assert kernel(first_two)(np.array([3, 4])) == 7
+    assert len(item.signatures) == 1
+    with pytest.raises(TypeError, match="only kernels"):
+        item(np.array([3, 4]), 0)
+
+
+@pytest.mark.parametrize("tested", [(0, 0), _compiler.NUMBA_TESTED_MAX])
+def test_bounds_are_checked_on_request_in_either_pipeline(
+    tested: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    values = np.array([3, 4])
+    assert kernel(first_two)(values) == 7  # this unchecked code must not be loaded below
+    monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
+    monkeypatch.setattr(_compiler, "NUMBA_TESTED_MAX", tested)
+    monkeypatch.setitem(globals(), "item", leaf(item.py_func))
+    assert kernel(first_two)(values) == 7
+    with pytest.raises(IndexError):
+        kernel(first_two)(values[:1])
+
+
+def test_reordered_tuple_fields_are_another_signature() -> None:
+    def left_of(pair: Any) -> Any:
+        return pair.left
+
+    for fields in ("left right", "right left"):
+        pair = namedtuple("Pair", fields)(left=1, right=2)
+        assert kernel(left_of).compile((numba.typeof(pair),))(pair) == 1
+
+
+def test_only_a_cache_miss_is_reported(
+    store: KernelStore, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for expected in (f"{PREFIX} into {store.writable} (first use only)\n", ""):
+        monkeypatch.setattr(_compiler, "_PROGRESS", CompileProgress(store))
+        assert kernel(first_two)(np.array([3, 4])) == 7
+        assert capsys.readouterr() == ("", expected)
+
+
+def test_progress_is_spaced_and_can_be_switched_off(
+    store: KernelStore, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_s = 0.0
+    progress = CompileProgress(store, lambda: now_s)
+    for name in "abc":
+        progress.compiling(name)
+        now_s += INTERVAL_S / 2
+    monkeypatch.setenv(PROGRESS_VARIABLE, "0")
+    CompileProgress(store).missing()
+    assert capsys.readouterr().err == f"{PREFIX}: a ...\n{PREFIX}: c ...\n"

@@ -1,0 +1,76 @@
+"""Fills the cache with every kernel that the product calls, by running each on a tiny input."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import NamedTuple
+
+from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
+from pubsub_cluster.shm.entry_points import engine_plugin
+from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.kernel_store import CACHE_VARIABLE, cache_roots
+from pubsub_cluster.workers.kernels import _cache, _compiler
+from pubsub_cluster.workers.line_projector import LineProjector
+from pubsub_cluster.workers.line_sieve import LineSieve
+from pubsub_cluster.workers.measure import measure_steps
+from pubsub_cluster.workers.visible import Visibility
+from pubsub_cluster.workers.warm_up import one_event_payloads
+
+
+class Precompiled(NamedTuple):
+    """The cache's folder, its target processor, the files of all kernels, and how many were compiled now."""
+
+    folder: Path
+    cpu: str
+    files: list[str]
+    compiled: int
+
+
+def precompile(matchers: Iterable[str] = ()) -> Precompiled:
+    """Compile the kernels of workers, the tuner, `Engine` and ``match``, and those of the named matchers.
+
+    Raises
+    ------
+    StartError
+        The kernels cannot be stored, or not in the folder that the environment names.
+    """
+    folder, preferred = _cache.STORE.writable, next(iter(cache_roots()), None)
+    if folder is None or (os.environ.get(CACHE_VARIABLE) and folder.parent != preferred):
+        raise StartError(
+            "the kernel cache cannot be written, or other users can write to it",
+            seen=str(preferred),
+            remedy=f"Set {CACHE_VARIABLE} to a folder that only you can write to.",
+        )
+    _run_kernels(matchers)
+    files = sorted(name for kernel in _compiler.KERNELS for name in kernel.cache_files())
+    if not files:
+        raise StartError("compilation is switched off", remedy="Unset NUMBA_DISABLE_JIT.")
+    if missing := [name for name in files if _cache.STORE.read(name) is None]:
+        raise StartError(
+            "compiled kernels could not be stored",
+            seen=f"{len(missing)} of {len(files)} are missing from {folder}",
+            remedy=f"Free some disk space, or set {CACHE_VARIABLE} to another folder.",
+        )
+    compiled = sum(len(kernel.stats.cache_misses) for kernel in _compiler.KERNELS)
+    return Precompiled(folder, _compiler.target_cpu(), files, compiled)
+
+
+def _run_kernels(matchers: Iterable[str]) -> None:
+    writer = CatalogueWriter.in_memory(1)
+    catalogue = CatalogueReader.of(writer)
+    engine = MatchEngine(catalogue)
+    engine.warm_up()
+    payload = one_event_payloads()[0]
+    event = engine.read(payload.header, payload.buffers)
+    engine.single_event_matcher(EMPTY_GENERATION).match(event, writer.counts(), 0, 0)
+    Visibility(catalogue).warm_up()
+    lines = [b'{"a":"text"}']
+    LineSieve([b"text"]).passing(lines)
+    LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project(lines)
+    measure_steps(scale=0.01)
+    for name in matchers:
+        engine_plugin().MatcherEngine(catalogue, name=name).warm_up()
