@@ -22,7 +22,14 @@ import orjson
 from pubsub_cluster.coordinator.compaction import LiveChanges, kept_groups
 from pubsub_cluster.coordinator.keeper_task import KeeperTask
 from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.snapshots import RESTORE_FILE, SnapshotFacts, write_snapshot
+from pubsub_cluster.coordinator.snapshots import (
+    RESTORE_FILE,
+    SNAPSHOT_DIR,
+    SNAPSHOT_PATTERN,
+    SnapshotFacts,
+    write_snapshot,
+)
+from pubsub_cluster.coordinator.statistics_file import PREFIX as STATISTICS_PREFIX
 from pubsub_cluster.coordinator.store import STORE_FILE
 from pubsub_cluster.coordinator.store_format import INSERT_GROUP
 from pubsub_cluster.language.errors import StoreError
@@ -50,6 +57,7 @@ def write_backup(connection: sqlite3.Connection, task: KeeperTask, found: LiveCh
     OSError
         The file cannot be written; what had its name before is as it was.
     """
+    _check_not_reserved(task)
     path = Path(task.path)
     check_backup_path(path)
     facts = {
@@ -74,12 +82,35 @@ def check_backup_path(path: Path) -> None:
     if path.is_file():  # a device or a pipe is not even read
         with path.open("rb") as file:
             head = file.read(len(MAGIC))
-    if head not in (b"", MAGIC):
+    if head not in (b"", MAGIC) or _is_of_another_kind(path):
         raise StoreError(
             "a backup takes the place of an earlier one, and of nothing else",
             seen=str(path),
             limit="a new name, or that of a backup",
             remedy="Nothing was changed. Give another path, or remove what is there.",
+        )
+
+
+def _is_of_another_kind(path: Path) -> bool:
+    """Say whether a file is an intact snapshot, layout part or the like. A damaged backup is not."""
+    try:
+        with opened(path, BACKUP_KIND):
+            return False
+    except StoreError as error:
+        return bool(error.limit == BACKUP_KIND)
+
+
+def _check_not_reserved(task: KeeperTask) -> None:
+    """Refuse a backup under a name that the cluster overwrites or deletes."""
+    path, data_dir = Path(task.path).resolve(), Path(task.data_dir).resolve()
+    prefixes = (RESTORE_FILE, STATISTICS_PREFIX)
+    is_own = path.name.startswith(prefixes) or path.name.endswith((".sqlite-wal", ".sqlite-shm"))
+    is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
+    if is_snapshot or (is_own and path.parent == data_dir):
+        raise StoreError(
+            "the cluster uses this name for its own files",
+            seen=task.path,
+            remedy="Nothing was changed. Keep the backup outside the data directory.",
         )
 
 
@@ -92,6 +123,7 @@ def prepare_restore(task: KeeperTask) -> dict[str, Any]:
     StoreError, StartError
         It cannot be restored here; nothing was changed.
     """
+    _check_not_reserved(task)
     data_dir = Path(task.data_dir)
     with opened(Path(task.path), BACKUP_KIND) as file:
         file.check()

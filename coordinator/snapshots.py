@@ -31,6 +31,7 @@ SNAPSHOT_DIR = "snapshots"
 SNAPSHOT_KIND = "snapshot"
 SNAPSHOTS_KEPT = 2
 SUFFIX = ".packed"
+SNAPSHOT_PATTERN = f"{'[0-9]' * 20}-*{SUFFIX}"
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -121,7 +122,7 @@ def _take_away_old(data_dir: Path, lineage: str) -> None:
 
 def _paths(data_dir: Path) -> list[Path]:
     """Return the snapshots, the newest first."""
-    return sorted((data_dir / SNAPSHOT_DIR).glob(f"*{SUFFIX}"), reverse=True)
+    return sorted((data_dir / SNAPSHOT_DIR).glob(SNAPSHOT_PATTERN), reverse=True)
 
 
 def oldest_version(data_dir: Path, lineage: str) -> int | None:
@@ -135,7 +136,7 @@ def remove_foreign(data_dir: Path, lineage: str) -> None:
     """Take away what was half written or restored, and snapshots of another lineage: their table is gone."""
     for path in data_dir.glob(f"{RESTORE_FILE}*"):
         path.unlink(missing_ok=True)
-    for path in (data_dir / SNAPSHOT_DIR).glob("*"):
+    for path in (data_dir / SNAPSHOT_DIR).glob(f"{SNAPSHOT_PATTERN}*"):
         if path.name.endswith(PART_SUFFIX) or not path.name.endswith(f"-{lineage[:8]}{SUFFIX}"):
             path.unlink(missing_ok=True)
 

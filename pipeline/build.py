@@ -32,7 +32,9 @@ from pyspark.sql import functions as F
 from pubsub_cluster.language.errors import CallerError, PubSubError, StoreError, error_from_dict
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.fragments import COLUMNS, FragmentWriter, Written
+from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.parts import (
     Placed,
     make_changes,
@@ -127,6 +129,7 @@ def build(
     spark = subscriptions.sparkSession
     has_handles = "handle" in subscriptions.columns
     rows = _rows(subscriptions)
+    check_output(root, output_kinds.LAYOUT, [*inputs_of(subscriptions), *inputs_of(events), statistics])
     generation, folder = _begin(root)
     work = folder / WORK_DIR
     try:

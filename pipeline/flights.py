@@ -16,7 +16,9 @@ from pathlib import Path
 from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 
+from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.flight_tables import JOINS, data_folder, flights_schema
+from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.places import absolute
 from pubsub_cluster.pipeline.prepare import (
     BLOCK,
@@ -94,6 +96,7 @@ def prepare_flights(
     folder = (data_folder() if folder is None else folder).absolute()
     schema = flights_schema()
     output = absolute(output)
+    check_output(output, output_kinds.EVENTS, [folder], spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     with tempfile.TemporaryDirectory(prefix="pubsub-cluster-flights-") as scratch:
         on_stage("reading tables")

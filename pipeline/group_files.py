@@ -21,7 +21,9 @@ from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession
 
 from pubsub_cluster.language.errors import CallerError, ClusterError
+from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.groups import GroupsFound
+from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.parquet_files import FILE_ERRORS, find_files, open_file
 from pubsub_cluster.pipeline.slices import lacking_columns
 
@@ -93,7 +95,7 @@ def open_events(
 
 
 def write_groups(found: GroupsFound, output: Path, facts: dict[str, Any]) -> dict[str, Any]:
-    """Write groups and their members; what was there is replaced. Return what ``groups.json`` says.
+    """Write groups and their members; an earlier result is replaced. Return what ``groups.json`` says.
 
     Parameters
     ----------
@@ -103,6 +105,7 @@ def write_groups(found: GroupsFound, output: Path, facts: dict[str, Any]) -> dic
     facts : dict
         What else is to be said of them.
     """
+    check_output(output, output_kinds.GROUPS, inputs_of(found.members))
     output.mkdir(parents=True, exist_ok=True)
     body = {**facts, "owners": found.owner_count, "events": found.events.event_count}
     body |= {"refused_events": found.events.refused, **found.groups.to_json()}

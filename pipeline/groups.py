@@ -41,6 +41,7 @@ from pubsub_cluster.pipeline.group_cells import (
     total_batches,
     totals_of,
 )
+from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
 from pubsub_cluster.shm.code_space import F8, I8
 from pubsub_cluster.shm.layout_folder import LayoutGeneration, open_folder
 from pubsub_cluster.tuner.grid import CELLS_PER_ATTRIBUTE_DEFAULT, Grid, Spacing, grid_of_sample
@@ -258,7 +259,8 @@ def find_groups(
     tell(f"counting events in {grid.cell_count:,} cells")
     weights = weigh_cells(events, grid, generation.schema)
     interests = layout_interests(events.sparkSession, generation, grid, tasks)
-    return group_owners(interests, grid, weights, options, driver_bytes_max=driver_bytes_max, tell=tell)
+    found = group_owners(interests, grid, weights, options, driver_bytes_max=driver_bytes_max, tell=tell)
+    return found._replace(members=with_inputs(found.members, [*inputs_of(events), generation.folder]))
 
 
 def group_owners(

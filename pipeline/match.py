@@ -33,6 +33,7 @@ from pubsub_cluster.pipeline.match_worker import (
     match_batches,
     match_slices,
 )
+from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.parquet_files import find_files
 from pubsub_cluster.pipeline.plan import Plan, choose_plan, deal_files
 from pubsub_cluster.pipeline.results import matches
@@ -108,7 +109,7 @@ def match_events(
         packed = packed.repartitionByRange(len(plan.bundles), BUNDLE_COLUMN)
     answer = Answer(_now_us(at_us), ids, owners)
     work = partial(match_batches, selections=_selections(generation, plan), where=where, answer=answer)
-    return packed.mapInArrow(work, _result_type(kind, answer))
+    return with_inputs(packed.mapInArrow(work, _result_type(kind, answer)), [generation.folder])
 
 
 def match_files(
@@ -201,7 +202,7 @@ def match_found(
         answer=answer,
     )
     numbers = session.range(0, len(units), 1, max(len(units), 1))
-    return numbers.mapInArrow(work, _result_type(id_type, answer))
+    return with_inputs(numbers.mapInArrow(work, _result_type(id_type, answer)), [*sizes, generation.folder])
 
 
 def explain(layout: str | Path | LayoutGeneration, room_bytes: int | None = None) -> Plan:

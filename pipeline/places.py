@@ -16,3 +16,14 @@ def absolute(path: str | Path) -> str:
     """Return a local path as an absolute one; one with a scheme, as ``s3a://bucket/key``, as it is."""
     text = str(path)
     return text if _WITH_SCHEME.match(text) else str(Path(text).absolute())
+
+
+def has_scheme(path: str | Path) -> bool:
+    """Say whether a path is a URI."""
+    return bool(_WITH_SCHEME.match(str(path)))
+
+
+def local_path(path: str | Path) -> Path | None:
+    """Return a plain path or a ``file:`` URI as an absolute path; None for any other URI."""
+    text = re.sub(r"(?i)^file:(//[^/]*)?(?=/)", "", str(path))
+    return None if has_scheme(text) else Path(text).absolute()

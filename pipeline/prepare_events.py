@@ -10,7 +10,9 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.lines import LineReader, reader_of_lines
+from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.places import absolute
 from pubsub_cluster.pipeline.prepare import (
     BLOCK,
@@ -124,6 +126,7 @@ def prepare_events(
     form = form or format_of(files)
     renamed = dict(mapping or {}) | ({id_column: EVENT_ID} if id_column else {})
     output = absolute(output)
+    check_output(output, output_kinds.EVENTS, [*paths, *files], spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     mode = "overwrite" if overwrite else "error"
 

@@ -9,6 +9,8 @@ from pyspark.sql import Column, DataFrame, Observation
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.places import absolute
 
 REJECTS_TOLD_MAX = 1_000
@@ -36,7 +38,7 @@ def rejects(result: DataFrame) -> DataFrame:
 
 
 def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
-    """Write a result as Parquet, matches and rejects apart, in one pass; what was there is replaced.
+    """Write a result as Parquet, matches and rejects apart, in one pass; an earlier result is replaced.
 
     Parameters
     ----------
@@ -49,8 +51,14 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     -------
     dict
         ``matches`` and ``rejected_rows`` (int), ``rejects`` (at most `REJECTS_TOLD_MAX` dictionaries).
+
+    Raises
+    ------
+    CallerError
+        The output overlaps an input, or holds anything but an earlier result.
     """
     output = absolute(output)
+    check_output(output, output_kinds.MATCHES, inputs_of(result), result.sparkSession)
     seen = Observation()
     counted = result.observe(
         seen,

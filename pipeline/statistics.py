@@ -24,8 +24,10 @@ from pubsub_cluster.language.batch import check_payload, decode_payload
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.columns import ID_COLUMN, Packed, pack_columns, unpack_columns
 from pubsub_cluster.pipeline.events import column_payload
+from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.parquet_files import find_files
 from pubsub_cluster.pipeline.plan import FileSlice, deal_files
 from pubsub_cluster.pipeline.rejects import Rejects
@@ -223,8 +225,11 @@ def write_statistics(folder: Path, found: Statistics, schema: Schema, sources: S
 
     Raises
     ------
+    CallerError
+        `check_output` refuses the folder.
     OSError
     """
+    check_output(folder, output_kinds.STATISTICS, sources)
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / STATISTICS_FILE
     about = {

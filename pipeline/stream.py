@@ -26,6 +26,7 @@ from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.pipeline.columns import ID_COLUMN
 from pubsub_cluster.pipeline.match import match_events, match_found
 from pubsub_cluster.pipeline.match_worker import JSON_COLUMN
+from pubsub_cluster.pipeline.outputs import check_stream_outputs, inputs_of, with_inputs
 from pubsub_cluster.pipeline.parquet_files import find_files
 from pubsub_cluster.pipeline.places import absolute
 from pubsub_cluster.pipeline.results import write_result
@@ -83,7 +84,7 @@ def match_stream(
     Raises
     ------
     CallerError
-        `events` is no stream, or as `match_events` says of its columns.
+        `events` is no stream, an output is refused, or as `match_events` says of its columns.
     StoreError
         The layout cannot be used.
     """
@@ -92,6 +93,7 @@ def match_stream(
             "the events are no stream",
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
+    check_stream_outputs(output, checkpoint, [*inputs_of(events), layout], events.sparkSession)
     layout, checkpoint = Path(layout).absolute(), Path(checkpoint).absolute()
     generation = open_folder(layout)
     if files is None:  # for the errors: now, not in the first micro-batch
@@ -143,14 +145,15 @@ def arriving_files(
     folder = absolute(folder)
     if kind == "parquet":
         schema = find_files([folder]).schema()
-        return stream_files(session, folder, files_max), {"event_id": event_id, "files": schema}
+        files = with_inputs(stream_files(session, folder, files_max), [folder])
+        return files, {"event_id": event_id, "files": schema}
     reader = session.readStream.option("ignoreMissingFiles", "true")
     if files_max is not None:
         reader = reader.option("maxFilesPerTrigger", files_max)
     lines = reader.text(folder)
     named = F.get_json_object("value", f"$['{event_id}']").alias(event_id)
     text = F.col("value").alias(JSON_COLUMN)
-    return lines.select(named, text), {"event_id": event_id, "json": JSON_COLUMN}
+    return with_inputs(lines.select(named, text), [folder]), {"event_id": event_id, "json": JSON_COLUMN}
 
 
 def batch_matcher(

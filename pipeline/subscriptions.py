@@ -32,6 +32,8 @@ from pubsub_cluster.language.subscription_lines import OPTIONAL_KEYS, read_item
 from pubsub_cluster.language.text_form import parse_text
 from pubsub_cluster.language.timestamps import parse_instant
 from pubsub_cluster.language.values import check_name
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.places import absolute
 from pubsub_cluster.pipeline.prepare import FILE, ROW
 from pubsub_cluster.pipeline.raw import (
@@ -242,6 +244,7 @@ def prepare_subscriptions(
     replace: bool = False,
     limits: Limits = DEFAULT_LIMITS,
     overwrite: bool = False,
+    inputs_in_result: bool = False,
     on_stage: Callable[[str], None] = lambda _: None,
 ) -> PreparedSubscriptions:
     """Read files of subscriptions, write those that can stand and those that cannot.
@@ -263,6 +266,8 @@ def prepare_subscriptions(
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
+    inputs_in_result : bool
+        The caller generated the files as a part of this result, so they may lie in `output`.
     on_stage : callable
         Hears what is being done.
 
@@ -275,6 +280,7 @@ def prepare_subscriptions(
     files = files_of(spark, paths)
     form = form or format_of(files)
     output = absolute(output)
+    check_output(output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else [*paths, *files], spark)
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     work = preparer(schema, limits, owner, form)
     mode = "overwrite" if overwrite else "error"

@@ -244,7 +244,19 @@ def test_a_backup_takes_the_place_of_another_and_of_nothing_else(
             write_backup(connection, task_for(data_dir, registry, path), found)
 
     stored = (data_dir / STORE_FILE).read_bytes()
-    for path in (pipe, data_dir / STORE_FILE):
+    (snapshot,) = (data_dir / SNAPSHOT_DIR).iterdir()
+    (tmp_path / "no-backup").write_bytes(snapshot.read_bytes())
+    for path in (snapshot, data_dir / "restore.packed", data_dir / "statistics-1"):
+        with pytest.raises(StoreError, match="its own files"):
+            back_up(path)
+        with pytest.raises(StoreError, match="its own files"):
+            prepare_restore(task_for(data_dir, registry, path))
+    beside = snapshot.with_name("before-upgrade.packed")
+    back_up(beside)
+    remove_foreign(data_dir, "another lineage")
+    assert list(beside.parent.iterdir()) == [beside]
+    good.write_bytes(beside.read_bytes()[:-10])  # a damaged backup may be replaced
+    for path in (pipe, data_dir / STORE_FILE, tmp_path / "no-backup"):
         with pytest.raises(StoreError, match="nothing else"):
             back_up(path)
     assert pipe.is_fifo() and (data_dir / STORE_FILE).read_bytes() == stored

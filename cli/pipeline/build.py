@@ -11,6 +11,8 @@ from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted, size
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
     from pubsub_cluster.shm.layout_folder import LayoutGeneration
@@ -77,6 +79,7 @@ def build(
     if events is not None and statistics_dir is not None:
         raise click.UsageError("--events and --statistics say the same in two ways: choose one")
     schema = EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
+    check_output(output, output_kinds.LAYOUT, [*subscriptions, schema_file, events, statistics_dir])
     with Stages() as stages:
         spark = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.build import build as build_layouts

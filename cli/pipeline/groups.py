@@ -11,6 +11,8 @@ from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted, number, table
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.group_files import RejectedFile
@@ -74,6 +76,7 @@ def groups(
     Example:
       pubsub-cluster pipeline groups --layout layout --events events/ --attributes price,venue --output groups
     """
+    check_output(output, output_kinds.GROUPS, [*event_paths, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.group_files import job_errors, open_events, write_groups

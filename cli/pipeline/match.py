@@ -12,6 +12,8 @@ from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted
 from pubsub_cluster.language.timestamps import parse_instant
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 
 MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 
@@ -21,7 +23,9 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
               help="Folder that `pipeline build` has written.")  # fmt: skip
 @click.option(
-    "--output", type=click.Path(path_type=Path), help="Folder for the matches, as Parquet; replaced."
+    "--output",
+    type=click.Path(path_type=Path),
+    help="Folder for the matches, as Parquet; replaces an earlier result.",
 )
 @click.option("--event-id", default="event_id", show_default=True,
               help="Column that names events; '' to number them by file and row.")  # fmt: skip
@@ -68,6 +72,7 @@ def match(
         raise click.UsageError("--output says where the matches go (or ask with --explain only)")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
     options |= {"event_id": event_id or None, "at_us": parse_instant("--at", at)}
+    check_output(output, output_kinds.MATCHES, [*events, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.match import match_files

@@ -11,6 +11,8 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
     from pubsub_cluster.benchmarks.flights.alerts import Alert
@@ -102,6 +104,7 @@ def events(
     """
     from pubsub_cluster.cli.match import renames
 
+    check_output(output, output_kinds.EVENTS, [*paths, schema_file, map_file])
     mapping = renames(maps, map_file)
     schema = _read_schema(schema_file)
     options = {name: text for name, text in (("nullValue", missing), ("sep", separator)) if text is not None}
@@ -153,6 +156,7 @@ def subscriptions(
     Example:
       pubsub-cluster pipeline prepare subscriptions alerts.ndjson --schema schema.json --output prepared
     """
+    check_output(output, output_kinds.SUBSCRIPTIONS, [*paths, schema_file])
     schema = _read_schema(schema_file)
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
@@ -187,6 +191,9 @@ def flights(
     Example:
       pubsub-cluster pipeline prepare flights --alerts 200000 --output flights
     """
+    check_output(output, output_kinds.EVENTS, [])
+    if alert_count:
+        check_output(Path(output) / ALERTS_FOLDER, output_kinds.ALERTS, [])
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
@@ -219,7 +226,13 @@ def _prepare_alerts(spark: Any, output: str, count: int, seed: int, overwrite: b
     raw = folder / ALERTS_FILE
     write_alerts(raw, draw_alerts(flights_of_events(Path(output) / "events"), count, seed))
     return prepare_subscriptions(
-        spark, [str(raw)], flights_schema(), str(folder), overwrite=overwrite, on_stage=stages.say
+        spark,
+        [str(raw)],
+        flights_schema(),
+        str(folder),
+        overwrite=overwrite,
+        inputs_in_result=True,
+        on_stage=stages.say,
     )
 
 

@@ -12,6 +12,8 @@ from pubsub_cluster.cli.instants import instant_text
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted, number, table, terminal_width
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
@@ -53,6 +55,7 @@ def statistics(
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
 
     schema = EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
+    check_output(output, output_kinds.STATISTICS, [*events, schema_file])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.statistics import count_files, summarise, write_statistics

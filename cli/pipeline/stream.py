@@ -17,6 +17,7 @@ from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.cli.render import counted
+from pubsub_cluster.pipeline.outputs import check_stream_outputs
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.stream_records import BatchRecord, FinishedBatches
@@ -76,6 +77,7 @@ def stream(
       pubsub-cluster pipeline stream incoming/ --layout layout --output matches --checkpoint checkpoint
       pubsub-cluster pipeline stream incoming/ --layout layout --output matches --checkpoint checkpoint --once
     """
+    check_stream_outputs(output, checkpoint, [events, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.stream import arriving_files, match_stream

@@ -1,0 +1,159 @@
+"""No job writes over its inputs, or over anything but an earlier result."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster.cli.pipeline.command import pipeline
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output, check_stream_outputs
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+OVERLAP, FOREIGN = "links to an input", "not part of an earlier result"
+PART = "part-00000-1f2e-c000.snappy.parquet"
+MATCH = "match lake/events --layout layout --output"
+STREAM = "stream lake/events --layout layout --checkpoint checkpoint --output"
+GROUPS = "groups --events lake/events --layout layout --attributes a --output"
+PREPARE = "prepare events lake/events --schema conf/schema.json --overwrite --output"
+COMMANDS = [
+    MATCH,
+    STREAM,
+    GROUPS,
+    PREPARE,
+    "stream lake/events --layout layout --output out --checkpoint",
+    "statistics lake/events --output",
+    "build lake/events --output",
+    "build rules.txt --events lake/events --output",
+    "build rules.txt --statistics lake/events --output",
+    "prepare subscriptions lake/events/*.parquet --overwrite --output",
+]
+
+
+def create(*names: str) -> None:
+    for path in map(Path, names):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("{}")
+
+
+@pytest.fixture(autouse=True)
+def lake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    create("lake/events/a.parquet", "layout/current.json", "conf/schema.json")
+    Path("link").symlink_to("lake/events")
+
+
+def refusal(command: str) -> str:
+    """Return the error of a command that must change nothing."""
+
+    def contents() -> dict[Path, bytes | None]:
+        return {path: path.read_bytes() if path.is_file() else None for path in Path().rglob("*")}
+
+    before = contents()
+    done = CliRunner().invoke(pipeline, command.split())
+    assert isinstance(done.exception, CallerError), done.output
+    assert contents() == before
+    return str(done.exception)
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_an_output_over_an_input_is_refused(command: str) -> None:
+    for output in ("lake", "lake/events/", ".", "link", "link/..", "lake/none/.."):
+        assert OVERLAP in refusal(f"{command} {output}")
+
+
+def test_layouts_and_schemas_are_inputs() -> None:
+    for command in (f"{MATCH} layout", f"{STREAM} layout", f"{GROUPS} layout", f"{PREPARE} conf"):
+        assert OVERLAP in refusal(command)
+
+
+@pytest.mark.parametrize(
+    ("command", "file"),
+    [
+        (MATCH, ""),
+        (MATCH, "notes.txt"),
+        (MATCH, PART),
+        (MATCH, "outcome=match/mine.parquet"),
+        (PREPARE, f"events/{PART}"),
+        (PREPARE, "rejects/notes.txt"),
+        (GROUPS, f"members/{PART}"),
+        (GROUPS, "groups.json"),
+        ("prepare flights --alerts 1 --output", "alerts/alerts.ndjson"),
+        ("statistics lake --output", "statistics.packed"),
+        ("build lake --output", "current.json"),
+        ("build lake --output", "generation-1/notes.txt"),
+    ],
+)
+def test_other_files_are_not_replaced(command: str, file: str) -> None:
+    create(f"out/{file}")
+    assert FOREIGN in refusal(f"{command} out")
+
+
+def test_an_earlier_result_is_accepted_until_it_has_a_link() -> None:
+    create("out/_SUCCESS", "out/._SUCCESS.crc", f"out/outcome=match/.{PART}.crc", "out/_temporary/0/x")
+    check_output("out", output_kinds.MATCHES, ["out-of-town", "lake"])
+    Path("out/outcome=reject").symlink_to("../lake/events")
+    assert FOREIGN in refusal(f"{MATCH} out")
+
+
+def test_uris(tmp_path: Path) -> None:
+    check_output("s3a://bucket/lake", output_kinds.MATCHES, ["s3a://bucket/lake2", "s3a://other/lake"])
+    for output, source in [
+        ("s3a://bucket/lake/", "s3://bucket/lake/events"),
+        (f"file://{tmp_path}/lake", "link"),
+        ("lake", f"file:{tmp_path}/lake/events"),
+    ]:
+        with pytest.raises(CallerError, match=OVERLAP):
+            check_output(output, output_kinds.MATCHES, [source])
+    assert "cannot be a URI" in refusal("build lake --output s3a://bucket/layout")
+
+
+def test_a_stream_keeps_to_its_own_output() -> None:
+    assert "inside one of its inputs" in refusal(f"{STREAM} link/out")
+    create(f"out/batch_id=0/outcome=match/{PART}", "out/_checkpoint/offsets/0")
+    check_stream_outputs("out", "out/_checkpoint", ["lake"])
+    assert "another checkpoint" in refusal(f"{STREAM} out")
+
+
+def test_functions_know_their_inputs(spark: SparkSession, tmp_path: Path) -> None:
+    from folders import write_folder
+
+    from pubsub_cluster.pipeline.match import match_events, match_files
+    from pubsub_cluster.pipeline.prepare_events import prepare_events
+    from pubsub_cluster.pipeline.results import write_result
+    from pubsub_cluster.pipeline.stream import arriving_files, match_stream
+
+    write_folder(tmp_path / "layout", [{"id": "one", "expr": "a = 1"}])
+    events = str(tmp_path / "my out" / "outcome=match")  # looks like an earlier result
+    spark.sql("select 1L as event_id, 1L as a").write.parquet(events)
+    for result in (
+        match_files(spark, [events], "layout"),
+        match_events(spark.read.parquet(events), "layout"),
+    ):
+        for output in ("my out", "layout"):
+            with pytest.raises(CallerError, match=OVERLAP):
+                write_result(result, output)
+    with pytest.raises(CallerError, match=OVERLAP):
+        prepare_events(spark, ["la*/events"], EMPTY_SCHEMA, "lake", overwrite=True)
+    arriving, options = arriving_files(spark, events)
+    with pytest.raises(CallerError, match=OVERLAP):
+        match_stream(arriving, "layout", "my out", "checkpoint", **options)
+
+
+def test_an_output_on_another_file_system(spark: SparkSession, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.results import write_result
+
+    spark.conf.set("fs.viewfs.mounttable.outputs.link./mount", tmp_path.as_uri())
+    result = spark.sql("select 1L as event_id, 1L as handle, string(null) as reject")
+    for _ in range(2):
+        assert write_result(result, "viewfs://outputs/mount/my out")["matches"] == 1
+    with pytest.raises(CallerError, match=FOREIGN):
+        write_result(result, "viewfs://outputs/mount/lake")
+    assert Path("lake/events/a.parquet").exists()
