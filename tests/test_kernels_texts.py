@@ -106,7 +106,7 @@ def predicate_of(operator: str, attribute: str | None, word: str, folds: bool) -
 
 predicates = st.builds(
     predicate_of,
-    st.sampled_from(("contains", "prefix", "suffix", "=", "!=", "like")),
+    st.sampled_from(("contains", "prefix", "suffix", "=", "!=", "like", "matches")),
     st.sampled_from(("a", "b", None)),
     words.filter(lambda word: "\\" not in word),
     st.booleans(),

@@ -1,16 +1,16 @@
 """The text predicates of a set of subscriptions, searched together: by group, machine, and test.
 
 A *group* is the predicates of one attribute, or those of any. Its needles that are folded make one machine,
-the others another. What needles cannot decide alone comes back from the kernel as prompts, and is tested
-here, once per distinct text of a batch; networks are looked up by the prefix of an address that is parsed
-once.
+the others another. The kernel also confirms LIKE patterns. Whatever else needles cannot decide comes back
+as prompts and is tested here, once per distinct text of a batch; networks are looked up by the prefix of an
+address that is parsed once.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import socket
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -27,6 +27,7 @@ from pubsub_cluster.workers.kernels._jit import OK, Settled
 from pubsub_cluster.workers.kernels.entries import KIND_TEXT
 from pubsub_cluster.workers.names import NameTable
 from pubsub_cluster.workers.text_cache import SEED, TextCache
+from pubsub_cluster.workers.text_like import encode_likes
 from pubsub_cluster.workers.text_machine import MachineNeedles, build_machines, folding, told_stamps
 
 KEPT_BYTES_MAX = 512
@@ -78,7 +79,9 @@ class _Group:
             self.networks.append((bit, constant.decode()))
             return
         needles, is_folded, is_decided = needles_of(predicate)
-        if not needles:
+        if not needles and predicate.text_operator == "like":
+            self.always.append(~bit)
+        elif not needles:
             (self.always if is_decided else self.tested).append(bit)
         outputs = (self.folded if is_folded else self.exact).outputs
         for needle in needles:
@@ -88,6 +91,7 @@ class _Group:
     def asked(self) -> Iterator[int]:
         """Give the bits whose predicates may have to be tested; some repeatedly."""
         yield from self.tested
+        yield from (~bit for bit in self.always if bit < 0)
         for machine in (self.folded, self.exact):
             for told in machine.outputs.values():
                 yield from (~bit for bit in told if bit < 0)
@@ -191,7 +195,7 @@ class TextSearch:
         self._any_group = len(ordered) - 1 if self.looks_at_all else kernels.NO_GROUP
         self._tested = [group.tested for group in ordered]
         self._networks = [Networks(group.networks) for group in ordered]
-        self._groups, machines = _arrays_of(ordered)
+        self._groups, machines = _arrays_of(ordered, self._predicates)
         self._machines = build_machines(machines)
         self._told = told_stamps(self._machines)
         self._output_max = max(group.output_max for group in ordered)
@@ -302,7 +306,9 @@ class TextSearch:
         return test
 
 
-def _arrays_of(groups: Sequence[_Group]) -> tuple[kernels.Groups, list[MachineNeedles]]:
+def _arrays_of(
+    groups: Sequence[_Group], prompted: Mapping[int, Predicate]
+) -> tuple[kernels.Groups, list[MachineNeedles]]:
     """Return the groups for the kernel, and the machines that there are."""
     machines: list[MachineNeedles] = []
     machine = np.full(2 * len(groups), kernels.NO_MACHINE, np.int32)
@@ -319,5 +325,6 @@ def _arrays_of(groups: Sequence[_Group]) -> tuple[kernels.Groups, list[MachineNe
         frozen(np.array([group.known_max for group in groups], np.int64)),
         frozen(np.array([group.kept_max for group in groups], np.int64)),
         frozen(np.array([group.output_max for group in groups], np.int64)),
+        *encode_likes(prompted),
     )
     return arrays, machines

@@ -3,7 +3,8 @@
 Texts are compared in full: the hash only says where to look. What the needles of a text cannot decide alone
 is listed for the slow way, together with what they told.
 
-An *output* of a machine is a bit, or ``~bit`` where a predicate's own test has the last word.
+An *output* of a machine is a bit, or ``~bit`` where a predicate's own test has the last word. That of
+LIKE is made here (`like`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import numpy as np
 
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
 from pubsub_cluster.workers.kernels.automaton import search_text
+from pubsub_cluster.workers.kernels.like import FAILS, HOLDS, NO_PATTERN, confirm_like
 from pubsub_cluster.workers.kernels.text import MIX_A, hash_of, same_tails, word_of
 
 TEXT_COUNT, HEAP_USED, STAMP = 0, 1, 2
@@ -25,11 +27,13 @@ class Groups(NamedTuple):
 
     machine: Any  # int32[2G], folded and exact, or NO_MACHINE
     always_start: Any  # int32[G+1]
-    always: Any  # int32[], bits that every text sets
+    always: Any  # int32[], outputs of every text
     is_slow: Any  # uint8[G], whether some test is made on every text
     known_max: Any  # int64[G], size of the largest text that is looked up, -1 for none
     kept_max: Any  # int64[G], size of the largest text that is kept when nothing was prompted
     output_max: Any  # int64[G]
+    like_start: Any  # int64[], by prompted bit: its pattern in `like`, or NO_PATTERN
+    like: Any  # uint8[]
 
 
 class TextTable(NamedTuple):
@@ -200,14 +204,25 @@ def find_bits(
                     stamps = told, table.state[STAMP]
                     count = search_text(text, machine, machines, folding, stamps, (out_bit, count))
             is_slow = groups.is_slow[group] != 0
-            for at in range(before, count):
-                out_event[at] = event[row]
-                is_slow |= out_bit[at] < 0
+            is_kept = size <= groups.kept_max[group]
+            last, count = count, before
+            for at in range(before, last):
+                output = out_bit[at]
+                if output < 0 and groups.like_start[~output] != NO_PATTERN:
+                    is_kept = is_known
+                    answer = confirm_like(text, groups.like, groups.like_start[~output], folding)
+                    if answer == FAILS:
+                        continue
+                    if answer == HOLDS:
+                        output = ~output
+                out_event[count], out_bit[count] = event[row], output
+                is_slow |= output < 0
+                count += 1
             if is_slow:
                 slow_row[slow_count], slow_group[slow_count] = row, group
                 span[2 * slow_count], span[2 * slow_count + 1] = before, count
                 slow_count += 1
-            elif size <= groups.kept_max[group]:
+            elif is_kept:
                 keep_text(table, text, group, place, word, (out_bit, before, count))
         turn = np.int64(0)
     return OK, np.int64(event.shape[0]), np.int64(0), count, slow_count

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from pubsub_cluster.language.values import fold
+from pubsub_cluster.workers.kernels import like
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
 from pubsub_cluster.workers.kernels.automaton import NO_NEEDLE, START_BYTE, STOP_BYTE
 from pubsub_cluster.workers.kernels.bits import HEAP_USED, NO_GROUP, NO_MACHINE, STAMP, TEXT_COUNT
@@ -133,6 +135,14 @@ def keep_texts(table: Any, texts: Any, bits: Any, seed: Any) -> int:
     return OK
 
 
+def like_holds(text: bytes, encoded: bytes) -> bool:
+    """See `like.confirm_like`; always decides. The pattern is at the start of `encoded`."""
+    wildcards = {like.STAR: b".*", like.LAST_STAR: b".*", like.ONE_CHARACTER: b"."}
+    pattern = encoded[1 : encoded.index(like.END)]
+    regex = b"".join(wildcards.get(byte) or re.escape(bytes([byte])) for byte in pattern).decode()
+    return bool(re.fullmatch(regex, fold(text.decode()) if encoded[0] else text.decode(), re.DOTALL))
+
+
 def find_bits(
     rows: Any, groups: Any, machines: Any, folding: Any, table: Any, scalars: Any, out: Any, slow: Any
 ) -> Any:
@@ -164,11 +174,18 @@ def find_bits(
                     table.state[STAMP] += 1
                     stamps = told, table.state[STAMP]
                     count = search_text(at, machine, machines, folding, stamps, (out_bit, count))
+            outputs, count = out_bit[before:count].tolist(), before
+            kept_max = groups.kept_max if min(outputs, default=0) >= 0 else groups.known_max
+            for output in outputs:
+                is_like = output < 0 and groups.like_start[~output] != like.NO_PATTERN
+                if not is_like or like_holds(text, groups.like[groups.like_start[~output] :].tobytes()):
+                    out_bit[count] = ~output if is_like else output
+                    count += 1
             if groups.is_slow[group] or (out_bit[before:count] < 0).any():
                 slow_row[slow_count], slow_group[slow_count] = row, group
                 span[2 * slow_count : 2 * slow_count + 2] = before, count
                 slow_count += 1
-            elif len(text) <= groups.kept_max[group]:
+            elif len(text) <= kept_max[group]:
                 keep_text(table, group, text, out_bit[before:count])
         out_event[before:count] = rows.event[row]
         row, turn = (row + 1, 0) if turn else (row, 1)
