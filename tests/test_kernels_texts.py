@@ -58,17 +58,24 @@ def test_tries_and_links(machines: list[MachineNeedles]) -> None:
         edge = np.full(int(first[-1]), FREE)
         state_max = len(machines) + int(offset[-1])
         trie = tuple(np.zeros(state_max, kind) for kind in (np.int32, np.uint8, np.int32, np.int32, np.int32))
-        count = run.grow_tries(entered, (edge, first, shift), trie)
+        exits = np.zeros(state_max, np.uint32)
+        count = run.grow_tries(entered, (edge, first, shift, exits), trie)
         trie = tuple(frozen(column[:count].copy()) for column in trie)
         order = frozen(np.argsort(trie[2], kind="stable").astype(np.int32))
         failure, shorter = np.full(2 * count, -2, np.int32), np.full(len(needles), -2, np.int32)
-        run.link_states(order, trie, (frozen(edge), first, shift), failure, shorter)
+        run.link_states(order, trie, (frozen(edge), first, shift, frozen(exits)), failure, shorter)
         kept = [column.tolist() for column in (*trie, failure, shorter)]
         results.append((count, kept))
     assert results[0] == results[1]
     states = zip(range(count), *kept[:2], strict=True)
     expected = {(parent << 8 | byte) << 28 | state for state, parent, byte in states if parent >= 0}
-    assert set(edge[edge != FREE].tolist()) == expected
+    hashed = set(edge[edge != FREE].tolist())
+    chained = {
+        (state << 8 | word & 0xFF) << 28 | state + 1
+        for state, word in enumerate(exits.tolist())
+        if word & automaton.HAS_NEXT
+    }
+    assert hashed | chained == expected and len(hashed) <= len(needles)
 
 
 def fresh_table() -> bits.TextTable:

@@ -28,7 +28,7 @@ _LETTERS = [bytes([letter]) for letter in b"abcdefgqhiklmnozprstuvwjxy"]
 _CLASS_OF_REST = 30
 _ANY_FOURTH = 0xFF
 
-FILLED_SHARE = 0.6
+FILLED_SHARE = 0.3
 """Of the places of a table of edges, at most."""
 
 
@@ -88,9 +88,10 @@ def build_machines(machines: Sequence[MachineNeedles]) -> kernels.Machines:
     counts = [len(machine.outputs) for machine in machines]
     machine = np.repeat(np.arange(count, dtype=np.int32), counts)
     data = np.frombuffer(b"".join(needles), np.uint8)
-    edge_first, edge_shift = _edge_tables(np.bincount(machine, sizes, minlength=count))
-    edges = (np.full(int(edge_first[-1]), ~np.uint64(0)), edge_first, edge_shift)
+    edge_first, edge_shift = _edge_tables(np.array(counts, np.int64))
     state_max = count + int(offset[-1])
+    exits = np.zeros(state_max, np.uint32)
+    edges = (np.full(int(edge_first[-1]), ~np.uint64(0)), edge_first, edge_shift, exits)
     parent, byte, depth, end, root = (
         np.empty(state_max, dtype) for dtype in (np.int32, np.uint8, np.int32, np.int32, np.int32)
     )
@@ -100,15 +101,13 @@ def build_machines(machines: Sequence[MachineNeedles]) -> kernels.Machines:
     order = np.argsort(depth[:state_count], kind="stable").astype(np.int32)
     failure = np.empty(2 * state_count, np.int32)
     shorter = np.empty(len(needles), np.int32)
-    edges = (frozen(edges[0]), edge_first, edge_shift)
+    edges = (frozen(edges[0]), edge_first, edge_shift, frozen(exits[:state_count].copy()))
     _link_states(frozen(order), trie, edges, failure, shorter)
     outputs = [output for machine in machines for output in machine.outputs.values()]
     output_start = np.cumsum([0, *map(len, outputs)])
     begins_at, begins = _filters(machines, counts)
     return kernels.Machines(
-        edges[0],
-        edge_first,
-        edge_shift,
+        *edges,
         frozen(failure),
         frozen(shorter),
         begins_at,
@@ -119,9 +118,9 @@ def build_machines(machines: Sequence[MachineNeedles]) -> kernels.Machines:
     )
 
 
-def _edge_tables(size_bytes: I8) -> tuple[I8, U8]:
+def _edge_tables(needle_counts: I8) -> tuple[I8, U8]:
     """Return where the table of each machine starts, and how far its hashes are shifted."""
-    bits = np.ceil(np.log2(np.maximum(size_bytes / FILLED_SHARE, 4.0))).astype(np.int64)
+    bits = np.ceil(np.log2(np.maximum(needle_counts / FILLED_SHARE, 4.0))).astype(np.int64)
     first = np.zeros(len(bits) + 1, np.int64)
     np.cumsum(np.int64(1) << bits, out=first[1:])
     return frozen(first), frozen((64 - bits).astype(np.uint64))

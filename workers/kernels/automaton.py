@@ -1,8 +1,11 @@
 """Many needles in one pass over a text: automata of Aho and Corasick, several in one set of arrays.
 
 A *machine* is an automaton over the needles of one attribute, folded or exact; state m is the root of machine
-m. The edges of a machine are in an open hash table, so a state costs what it has and building takes time
-linear in the needles. In the root, where nothing has begun, the search skips ahead to the next four
+m. A needle's new states are numbered consecutively, so most edges lead to the next state and are stored as
+one byte. The others, at most one per needle, are in a hash table small enough for the processor's cache, and
+a mask per state saves most look-ups that would fail. Building takes time linear in the needles.
+
+In the root, where nothing has begun, the search skips ahead to the next four
 characters with which some needle may begin, by a table of classes of characters. A machine that folds does so
 character by character.
 
@@ -37,6 +40,10 @@ _ONE, _TWO, _THREE, _FOUR = Index(1), Index(2), Index(3), Index(4)
 _FIVE, _SIX = Index(5), Index(6)
 _BYTE_BITS = np.uint64(8)
 
+# A word of `Machines.exits`: the byte that leads to the next state with HAS_NEXT, and above them the mask.
+HAS_NEXT, NEXT_MASK = 0x100, 0x1FF
+_MASK_SHIFT, _MASK_BITS = 9, np.uint64(23)
+
 
 class Folding(NamedTuple):
     """Folding of characters, and their classes."""
@@ -53,6 +60,7 @@ class Machines(NamedTuple):
     edge: Any  # uint64[], (state << 8 | byte) << 28 | target, or all ones
     edge_first: Any  # int64[M+1], the table of a machine, a power of two of places
     edge_shift: Any  # uint64[M], 64 - log2 of its size
+    exits: Any  # uint32[S]
     failure: Any  # int32[2S]: state to go on from; needle that ends here, by failures too, or -1
     shorter: Any  # int32[P], the next needle that ends where this one ends, or -1
     begins_at: Any  # int64[M], the part of `begins` of a machine
@@ -77,8 +85,19 @@ def edge_place(edge: Any, table: Any, state: Any, byte: Any) -> Any:
 
 
 @leaf
-def next_state(edge: Any, table: Any, state: Any, byte: Any) -> Any:
+def mask_bit(byte: np.int64) -> np.int64:
+    """Return the bit of `exits` that is set if the hash table has an edge by this byte."""
+    return 1 << _MASK_SHIFT + np.int64(np.uint64(byte) % _MASK_BITS)
+
+
+@leaf
+def next_state(edge: Any, exits: Any, table: Any, state: Any, byte: Any) -> Any:
     """Return the target of an edge, or NO_STATE."""
+    word = np.int64(exits[Index(state)])
+    if word & NEXT_MASK == HAS_NEXT | byte:
+        return state + 1
+    if word & mask_bit(byte) == 0:
+        return np.int64(NO_STATE)
     found = edge[edge_place(edge, table, state, byte)]
     return np.int64(NO_STATE) if found == _FREE else np.int64(found & _STATE_MASK)
 
@@ -95,8 +114,8 @@ def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
 
     ========  ===============================================================================  ======
     needles   (data uint8[], offset int64[P+1], machine int32[P]), distinct within a machine   in
-    edges     (edge, edge_first, edge_shift) of Machines, each table with more places than      in/out
-              its machine has bytes
+    edges     (edge, edge_first, edge_shift, exits) of Machines: empty tables with more        in/out
+              places than their machines have needles, and zeros
     trie      (parent int32[S], byte uint8[S], depth int32[S], end int32[S], root int32[S])    out
     ========  ===============================================================================  ======
 
@@ -108,7 +127,7 @@ def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
         The number of states.
     """
     data, offset, machine = needles
-    edge, edge_first, edge_shift = edges
+    edge, edge_first, edge_shift, exits = edges
     parent, byte_of, depth, end, root = trie
     count = np.int64(edge_shift.shape[0])
     for at in range(count):
@@ -119,14 +138,19 @@ def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
         table = table_of(first, edge_first, edge_shift)
         for at in range(offset[needle], offset[needle + 1]):
             byte = np.int64(data[at])
-            place = edge_place(edge, table, state, byte)
-            if edge[place] == _FREE:
-                key = (np.uint64(state) << _BYTE_BITS) | np.uint64(byte)
-                edge[place] = (key << _STATE_BITS) | np.uint64(count)
+            target = next_state(edge, exits, table, state, byte)
+            if target == NO_STATE:
+                target = count
+                if target == state + 1:
+                    exits[state] |= HAS_NEXT | byte
+                else:
+                    exits[state] |= mask_bit(byte)
+                    key = (np.uint64(state) << _BYTE_BITS) | np.uint64(byte)
+                    edge[edge_place(edge, table, state, byte)] = (key << _STATE_BITS) | np.uint64(target)
                 parent[count], byte_of[count], depth[count] = state, byte, depth[state] + 1
                 end[count], root[count] = NO_NEEDLE, first
                 count += 1
-            state = np.int64(edge[place] & _STATE_MASK)
+            state = target
         end[state] = needle
     return count
 
@@ -144,7 +168,7 @@ def link_states(order: Any, trie: Any, edges: Any, failure: Any, shorter: Any) -
     ========  =========================================================  ===
     """
     parent, byte_of, depth, end, root = trie
-    edge, edge_first, edge_shift = edges
+    edge, edge_first, edge_shift, exits = edges
     for at in range(order.shape[0]):
         state = order[at]
         found = np.int64(root[state])
@@ -155,7 +179,7 @@ def link_states(order: Any, trie: Any, edges: Any, failure: Any, shorter: Any) -
             table = table_of(np.int64(root[state]), edge_first, edge_shift)
             candidate = np.int64(failure[2 * parent[state]])
             while True:
-                target = next_state(edge, table, candidate, np.int64(byte_of[state]))
+                target = next_state(edge, exits, table, candidate, np.int64(byte_of[state]))
                 if target != NO_STATE:
                     found = target
                     break
@@ -269,7 +293,7 @@ def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: An
     data, start, stop = text
     told, stamp = stamps
     found, count = out
-    edge, failure = machines.edge, machines.failure
+    edge, exits, failure = machines.edge, machines.exits, machines.failure
     table = table_of(np.int64(machine), machines.edge_first, machines.edge_shift)
     root, is_folding = np.int64(machine), machines.folds[machine] != 0
     state, at = np.int64(machine), np.int64(start)
@@ -279,12 +303,12 @@ def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: An
             byte = chunk & 0xFF
             chunk >>= 8
             while True:
-                target = next_state(edge, table, state, byte)
+                target = next_state(edge, exits, table, state, byte)
                 if target != NO_STATE or state == root:
                     break
-                state = np.int64(failure[2 * state])
+                state = np.int64(failure[Index(2 * state)])
             state = root if target == NO_STATE else target
-            needle = failure[2 * state + 1]
+            needle = failure[Index(2 * state + 1)]
             while needle != NO_NEEDLE and told[needle] != stamp:
                 told[needle] = stamp
                 for item in range(machines.output_start[needle], machines.output_start[needle + 1]):

@@ -8,7 +8,7 @@ from typing import Any
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.workers.kernels import like
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
-from pubsub_cluster.workers.kernels.automaton import NO_NEEDLE, START_BYTE, STOP_BYTE
+from pubsub_cluster.workers.kernels.automaton import HAS_NEXT, NO_NEEDLE, START_BYTE, STOP_BYTE
 from pubsub_cluster.workers.kernels.bits import HEAP_USED, NO_GROUP, NO_MACHINE, STAMP, TEXT_COUNT
 
 _STATE_BITS = 28
@@ -61,6 +61,9 @@ def needles_of(machine: int, machines: Any) -> dict[int, bytes]:
     pending = [machine]
     while pending:
         state = pending.pop()
+        if machines.exits[state] & HAS_NEXT:
+            texts[state + 1] = texts[state] + bytes([machines.exits[state] & 0xFF])
+            pending.append(state + 1)
         for edge in edges:
             if edge >> _STATE_BITS + 8 == state:
                 target = edge & (1 << _STATE_BITS) - 1
