@@ -64,6 +64,19 @@ def test_changes_between_events_and_batches(third: str, monkeypatch: pytest.Monk
     assert min(sizes) < ORDERED_MAX < max(sizes)
 
 
+def test_nothing_of_one_event_is_left_for_the_next() -> None:
+    engine = Engine()
+    engine.subscribe('t CONTAINS "x"', id="text")
+    engine.subscribe("a < b", id="less")
+    engine.rebuild()
+    assert engine.match({"t": "x"}) == ["text"]
+    assert engine.match({"a": 1, "b": 2, "t": "xy"}) == ["text", "less"]
+    assert engine.match({"a": 2, "b": 1, "new": 1}) == []
+    engine.subscribe("new > 0", id="new")
+    assert engine.match({"new": 1}) == engine.match(b'{"new": 18446744073709551617}') == ["new"]
+    assert engine.match({}) == []
+
+
 def test_errors_leave_the_engine_usable() -> None:
     engine = Engine(limits=Limits(matches_per_batch_max=2, batch_size_bytes_max=1_000))
     engine.subscribe("a > 0", id="low")

@@ -130,6 +130,10 @@ class EventBatch:
             )
         return self._raw
 
+    def forget_derived(self) -> None:
+        """Drop what was computed from `flat`, after the scanner has refilled its arrays."""
+        self._raw = self._rows = None
+
     def rows(self) -> tuple[I4, I8]:
         """Return event and row of every entry of `flat`, in the order of the events."""
         assert self.flat is not None

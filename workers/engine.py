@@ -87,6 +87,10 @@ class MatchEngine:
         self._column_reader = ColumnReader(schema, limits)
         self._full_scanner = Scanner(self._names)
         self._scanners: WeakKeyDictionary[CatalogueReader, Scanner] = WeakKeyDictionary()
+        # Of the last `read_one`; finding them again takes an eighth of the time of matching an event.
+        self._one_scanner = self._full_scanner
+        self._one_counts: CatalogueCounts | None = None
+        self._one_batch: EventBatch | None = None
         self._generations: dict[int, _Generation] = {}
         self._attach(EMPTY_GENERATION, empty_layout(), 0, None)
 
@@ -110,7 +114,7 @@ class MatchEngine:
         catalogue : CatalogueReader, optional
             Whose rows; the last one by default.
         """
-        self._catalogue = catalogue or self._catalogue
+        self._catalogue, self._one_counts = catalogue or self._catalogue, None
         self._attach(generation, layout, (base_counts or layout.counts).rows, partition_mine)
 
     def layout(self, generation: int) -> LayoutView | None:
@@ -169,8 +173,16 @@ class MatchEngine:
 
     def read_one(self, document: bytes, batch_format: str, counts: CatalogueCounts) -> EventBatch:
         """As `read`, for one ``json`` or ``msgpack`` document."""
-        scanner = self._scanner(counts, self._catalogue)
-        return EventBatch.of_flat(scanner.read_one(document, batch_format), scanner.names)
+        scanner, batch = self._one_scanner, self._one_batch
+        if counts is not self._one_counts or scanner.names.schema is not self.schema:
+            scanner = self._one_scanner = self._scanner(counts, self._catalogue)
+            self._one_counts = counts
+        flat = scanner.read_one(document, batch_format)
+        if batch is not None and batch.flat is flat:
+            batch.forget_derived()
+        else:
+            batch = self._one_batch = EventBatch.of_flat(flat, scanner.names)
+        return batch
 
     def _scanner(self, counts: CatalogueCounts | None, catalogue: CatalogueReader) -> Scanner:
         if self._names.schema is not self.schema:
