@@ -9,19 +9,40 @@ from __future__ import annotations
 import os
 import sys
 import time
+from collections.abc import Callable
 from types import TracebackType
+from typing import TYPE_CHECKING
 
-from pubsub_cluster.cli.render import number, shorten, size
+from pubsub_cluster.cli.render import number, printable, shorten, size
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+    from rich.live import Live
 
 BAR_WIDTH = 28
 BAR_WIDTH_NARROW = 12
-BAR_WIDTH_MIN = 8
-ROOMY_WIDTH = 108
+WIDE_TERMINAL = 108
 REDRAW_S = 0.1
 APPEAR_S = 0.5
 LABEL_WIDTH = 12
-FULL, EMPTY = "█", "░"
-ASCII_FULL, ASCII_EMPTY = "#", "."
+
+
+def start_live(render: Callable[[], RenderableType], *, animated: bool = False) -> Live:
+    """Start a display on standard error; an `animated` one redraws itself and is erased when stopped."""
+    from rich.console import Console
+    from rich.live import Live
+
+    live = Live(
+        get_renderable=render,
+        console=Console(stderr=True),
+        auto_refresh=animated,
+        transient=animated,
+        redirect_stdout=False,  # results must reach standard output unchanged
+        redirect_stderr=False,
+    )
+    live.start(refresh=True)
+    live.console.show_cursor()  # a killed process could not restore it
+    return live
 
 
 class Progress:
@@ -44,8 +65,7 @@ class Progress:
         self._remark = ""
         self._drawn_s = 0.0
         self._shown = sys.stderr.isatty()
-        utf8 = (sys.stderr.encoding or "").lower().replace("-", "") == "utf8"
-        self._full, self._empty = (FULL, EMPTY) if utf8 else (ASCII_FULL, ASCII_EMPTY)
+        self._live: Live | None = None
         self._started_s = time.perf_counter()
 
     def __enter__(self) -> Progress:
@@ -57,10 +77,8 @@ class Progress:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Draw the last state and leave the line."""
-        if self._drawn_s:
-            self._draw(time.perf_counter())
-            sys.stderr.write("\n")
-            sys.stderr.flush()
+        if self._live is not None:
+            self._live.stop()
 
     def advance(self, count: int, remark: str = "") -> None:
         """Count `count` more units as done."""
@@ -70,36 +88,40 @@ class Progress:
         if self._shown and now_s - self._started_s >= APPEAR_S and now_s - self._drawn_s >= REDRAW_S:
             self._draw(now_s)
 
-    def line(self, now_s: float, width_max: int = 200) -> str:
-        """Return the line as it looks at `now_s`, at most `width_max` wide; the bar gives way first."""
-        elapsed_s = max(now_s - self._started_s, 1e-9)
-        amount = size if self._unit == "B" else number
-        rate = f"{amount(self._done / elapsed_s)}/s" if self._unit == "B" else self._rate(elapsed_s)
-        done = amount(self._done) if self._unit == "B" else f"{amount(self._done)} {self._unit}"
-        remark = f"  {self._remark}" if self._remark else ""
-        head, tail = f"  {self._label:<{LABEL_WIDTH}}", f"{done}  {rate}{remark}"
-        if self._total:
-            share = min(1.0, self._done / self._total)
-            percent = f" {round(100 * share):3d} %  "
-            room = width_max - len(head) - len(percent) - len(tail)
-            roomy = BAR_WIDTH if width_max >= ROOMY_WIDTH else BAR_WIDTH_NARROW
-            width = min(roomy, max(BAR_WIDTH_MIN, room))
-            filled = round(width * share)
-            head += self._full * filled + self._empty * (width - filled) + percent
-        return shorten(head + tail, width_max)
+    def render(self, now_s: float, width: int) -> RenderableType:
+        """Return the line as it looks at `now_s` on a terminal of this width."""
+        from rich.progress_bar import ProgressBar
+        from rich.table import Table
+        from rich.text import Text
 
-    def _rate(self, elapsed_s: float) -> str:
-        return f"{number(round(self._done / elapsed_s))}/s"
+        rate = self._done / max(now_s - self._started_s, 1e-9)
+        if self._unit == "B":
+            amounts = f"{size(self._done)}  {size(rate)}/s"
+        else:
+            amounts = f"{number(self._done)} {self._unit}  {number(round(rate))}/s"
+        head, tail = f"  {self._label:<{LABEL_WIDTH}}", printable(f"{amounts}  {self._remark}").rstrip()
+        if not self._total:
+            return Text(shorten(head + tail, width - 1))
+        bar_width = BAR_WIDTH if width >= WIDE_TERMINAL else BAR_WIDTH_NARROW
+        tail = f" {round(100 * min(1.0, self._done / self._total)):3d} %  {tail}"
+        line = Table.grid()
+        line.add_row(
+            Text(head),
+            ProgressBar(self._total, self._done, bar_width),
+            Text(shorten(tail, width - 1 - len(head) - bar_width)),
+        )
+        return line
 
     def _draw(self, now_s: float) -> None:
         self._drawn_s = now_s
-        width = _terminal_width()
-        sys.stderr.write("\r" + self.line(now_s, width - 1).ljust(width - 1))
-        sys.stderr.flush()
+        if self._live is None:
+            self._live = start_live(lambda: self.render(time.perf_counter(), _terminal_width()))
+        else:
+            self._live.refresh()
 
 
 def _terminal_width() -> int:
     try:
-        return os.get_terminal_size(sys.stderr.fileno()).columns
+        return os.get_terminal_size(sys.stderr.fileno()).columns or 80
     except (OSError, ValueError):
-        return 100
+        return 80

@@ -1,9 +1,14 @@
-"""A status in the text format that Prometheus and what speaks like it read."""
+"""The cluster status as Prometheus metrics."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any, NamedTuple
+
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.core import Metric as Family
+from prometheus_client.registry import Collector
 
 PREFIX = "pubsub_cluster"
 MICROSECONDS = 1e6
@@ -33,14 +38,14 @@ class Metric(NamedTuple):
 METRICS = (
     Metric("uptime_seconds", "Since the coordinator started", ("uptime_s",)),
     Metric("subscriptions", "Live subscriptions", ("subscriptions",)),
-    Metric("catalogue_rows", "Rows of the catalogue, removed ones that still take room included", ("rows",)),
+    Metric("catalogue_rows", "Rows of the catalogue, including removed ones not yet compacted", ("rows",)),
     Metric(
         "delta_rows", "Rows that are matched beside the layout until the next generation", ("delta_rows",)
     ),
-    Metric("version", "Version of the last change in force", ("version",)),
-    Metric("generation", "Generation of the layout in force", ("generation",)),
+    Metric("version", "Version of the last applied change", ("version",)),
+    Metric("generation", "Generation of the active layout", ("generation",)),
     Metric("batches_open", "Batches accepted and not answered", ("batches_open",)),
-    Metric("chunks_free", "Free places for batches; at 0 publishers are told to wait", ("chunks_free",)),
+    Metric("chunks_free", "Free batch buffers; at 0 publishers get backpressure", ("chunks_free",)),
     Metric("fallback_events_total", "Events that the compiled scanner left to Python", ("fallback_events",)),
     Metric("listeners", "Connections that listen", ("listeners",)),
     *(
@@ -56,8 +61,8 @@ METRICS = (
             ("changes_applied", "Subscriptions made, updated and removed"),
             ("notifications_sent", "Notifications sent to owners"),
             ("notifications_dropped", "Notifications that a slow receiver did not get"),
-            ("worker_restarts", "Workers started again"),
-            ("tuner_restarts", "Tuners started again"),
+            ("worker_restarts", "Worker restarts"),
+            ("tuner_restarts", "Tuner restarts"),
             ("generations", "Generations published"),
         )
     ),
@@ -92,44 +97,52 @@ WORKER_METRICS = (
     Metric("worker_events_total", "Events that the worker has matched", ("events",)),
     Metric("worker_busy_seconds_total", "Processor time of the worker", ("busy_us",), MICROSECONDS),
 )
+WORKER_LABELS = ("worker", "shard", "replica")
+MEMORY = Metric("memory_bytes", "Private memory of a process in bytes", ())
+SHARED_MEMORY = Metric("shared_memory_bytes", "Bytes of all shared memory segments", ())
+
+
+class StatusCollector(Collector):
+    """The metrics of one status reply."""
+
+    def __init__(self, status: dict[str, Any]) -> None:
+        self._status = status
+
+    def collect(self) -> Iterator[Family]:
+        """Yield every metric that the status has a value for."""
+        status = self._status
+        for metric in METRICS:
+            yield from _family(metric, [({}, status)])
+        workers = [
+            ({name: str(one[name]) for name in WORKER_LABELS}, one) for one in status.get("workers", ())
+        ]
+        for metric in WORKER_METRICS:
+            yield from _family(metric, workers)
+        memory = status.get("memory", {})
+        yield from _family(MEMORY, [({"process": name}, size) for name, size in memory.items()])
+        if "segments" in status:
+            yield from _family(SHARED_MEMORY, [({}, sum(status["segments"].values()))])
 
 
 def exposition(status: dict[str, Any]) -> str:
-    """Return a status as the text exposition format has it, version 0.0.4, a final newline included."""
-    lines: list[str] = []
-    for metric in METRICS:
-        lines += _family(metric, [("", status)])
-    workers = [
-        (f'{{worker="{one["worker"]}",shard="{one["shard"]}",replica="{one["replica"]}"}}', one)
-        for one in status.get("workers", ())
-    ]
-    for metric in WORKER_METRICS:
-        lines += _family(metric, workers)
-    memory = status.get("memory")
-    if isinstance(memory, dict):
-        own = Metric("memory_bytes", "Bytes of memory that a process shares with none", ("own",))
-        places = [(f'{{process="{name}"}}', {"own": size_bytes}) for name, size_bytes in memory.items()]
-        lines += _family(own, places)
-    segments = status.get("segments")
-    if isinstance(segments, dict):
-        shared = Metric("shared_memory_bytes", "Bytes of all shared memory segments", ("all",))
-        lines += _family(shared, [("", {"all": sum(segments.values())})])
-    return "\n".join(lines) + "\n"
+    """Return a status in the Prometheus text format."""
+    registry = CollectorRegistry()
+    registry.register(StatusCollector(status))
+    return generate_latest(registry).decode()
 
 
-def _family(metric: Metric, places: list[tuple[str, dict[str, Any]]]) -> Iterator[str]:
-    samples = [(labels, _value(place, metric)) for labels, place in places]
-    samples = [(labels, value) for labels, value in samples if value is not None]
-    if samples:
-        name = f"{PREFIX}_{metric.name}"
-        yield f"# HELP {name} {metric.text}."
-        yield f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}"
-        yield from (f"{name}{labels} {value}" for labels, value in samples)
+def _family(metric: Metric, sources: list[tuple[dict[str, str], Any]]) -> Iterator[Family]:
+    name = f"{PREFIX}_{metric.name}"
+    kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+    family = kind(name, f"{metric.text}.")
+    for labels, source in sources:
+        if (value := _value(source, metric)) is not None:
+            family.add_sample(name, labels, value)
+    if family.samples:
+        yield family
 
 
-def _value(place: Any, metric: Metric) -> int | float | None:
+def _value(place: Any, metric: Metric) -> float | None:
     for name in metric.path:
         place = place.get(name) if isinstance(place, dict) else None
-    if not isinstance(place, int | float):
-        return None
-    return int(place) if metric.scale == 1.0 and not isinstance(place, float) else place / metric.scale
+    return place / metric.scale if isinstance(place, int | float) else None

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+from pubsub_cluster.shm.log_setup import printable as printable
+
+if TYPE_CHECKING:
+    from rich.console import Console, ConsoleOptions, RenderResult
+    from rich.measure import Measurement
 
 CELL_WIDTH_MAX = 120
 COLUMN_WIDTH_MIN = 8
 WIDTH_MIN = 40
 WIDTH_UNKNOWN = 120
-RIGHT = ">"
-LEFT = "<"
+COLUMN_GAP = 2
 
 
 def number(value: float) -> str:
@@ -39,13 +44,6 @@ def size(size_bytes: float) -> str:
             return f"{size_bytes:.0f} {unit}" if unit == "B" else f"{size_bytes:.1f} {unit}"
         size_bytes /= 1024
     return f"{size_bytes:.1f} TiB"
-
-
-def printable(line: str) -> str:
-    """Return a line in which what would move the cursor or change the terminal is escaped."""
-    if line.isprintable():
-        return line
-    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in line)
 
 
 def text(value: Any) -> str:
@@ -81,30 +79,49 @@ def table(
         Cells of text are shortened, the widest first, until a line fits into so many characters; where it
         does not all the same, each row becomes a block of lines, one for each column.
     """
+    from rich.cells import cell_len
+    from rich.console import Console
+    from rich.rule import Rule
+    from rich.table import Column, Table
+
+    headers = [printable(header) for header in headers]
     cells = [[shorten(text(cell), CELL_WIDTH_MAX) for cell in row] for row in rows]
-    sides = [RIGHT if _is_numeric([row[i] for row in rows]) else LEFT for i in range(len(headers))]
-    widths = [max(len(line[i]) for line in [list(headers), *cells]) for i in range(len(headers))]
+    numeric = [_is_numeric([row[i] for row in rows]) for i in range(len(headers))]
+    widths = [max(1, *map(cell_len, column)) for column in zip(headers, *cells, strict=True)]
+    gaps = COLUMN_GAP * (len(headers) - 1)
+    width = sum(widths) + gaps
     if width_max is not None:
-        sum_max = width_max - len(indent) - 2 * (len(widths) - 1)
-        widths = _narrowed(widths, sides, sum_max)
-        if sum(widths) > sum_max and cells:
+        width = width_max - len(indent)
+        least = [full if numeric[i] else min(full, COLUMN_WIDTH_MIN) for i, full in enumerate(widths)]
+        if sum(least) + gaps > width and cells:
             return _stacked(headers, cells, indent, width_max)
-        cells = [[shorten(cell, width) for cell, width in zip(line, widths, strict=True)] for line in cells]
-        headers = [shorten(header, width) for header, width in zip(headers, widths, strict=True)]
-    lines = [list(headers), ["-" * width for width in widths], *cells]
-    return "\n".join(indent + _line(line, widths, sides) for line in lines)
+    columns = [Column(justify="right", no_wrap=True) if is_number else Column() for is_number in numeric]
+    grid = Table.grid(*columns, padding=(0, COLUMN_GAP, 0, 0))
+    grid.add_row(*map(_Cell, headers))
+    grid.add_row(*[Rule(characters="-")] * len(headers))
+    for row in cells:
+        grid.add_row(*map(_Cell, row))
+    lines = Console(width=width, height=1).render_lines(grid, pad=False)
+    return "\n".join(indent + "".join(part.text for part in line).rstrip() for line in lines)
 
 
-def _narrowed(widths: list[int], sides: Sequence[str], sum_max: int) -> list[int]:
-    """Return widths of columns whose sum fits, as far as columns of text can give something."""
-    narrow = list(widths)
-    while sum(narrow) > sum_max:
-        able = [i for i, side in enumerate(sides) if side == LEFT and narrow[i] > COLUMN_WIDTH_MIN]
-        if not able:
-            break
-        widest = max(able, key=lambda i: narrow[i])
-        narrow[widest] -= 1
-    return narrow
+class _Cell:
+    """A rich renderable of literal text on one line, cut with dots that every encoding can print."""
+
+    def __init__(self, content: str) -> None:
+        self._content = content
+
+    def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
+        from rich.cells import cell_len
+        from rich.measure import Measurement
+
+        return Measurement(1, max(1, cell_len(self._content)))
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        from rich.segment import Segment
+
+        shown = shorten(self._content, options.max_width)
+        yield Segment(shown.rjust(options.max_width) if options.justify == "right" else shown)
 
 
 def _stacked(headers: Sequence[str], rows: Sequence[Sequence[str]], indent: str, width_max: int) -> str:
@@ -120,7 +137,9 @@ def _stacked(headers: Sequence[str], rows: Sequence[Sequence[str]], indent: str,
 
 def shorten(line: str, width_max: int) -> str:
     """Cut a text that is too wide, visibly."""
-    return line if len(line) <= width_max else line[: width_max - 3] + "..."
+    from rich.cells import cell_len, set_cell_size
+
+    return line if cell_len(line) <= width_max else set_cell_size(line, width_max - 3) + "..."
 
 
 def fields(pairs: dict[str, Any], indent: str = "  ", are_words: bool = True) -> str:
@@ -134,7 +153,7 @@ def fields(pairs: dict[str, Any], indent: str = "  ", are_words: bool = True) ->
 
 def label(name: str) -> str:
     """Return a field name as words."""
-    return name.replace("_", " ")
+    return printable(name.replace("_", " "))
 
 
 def nested(value: dict[str, Any], indent: str = "  ") -> str:
@@ -173,9 +192,3 @@ def _is_block(value: Any) -> bool:
 def _is_numeric(column: Sequence[Any]) -> bool:
     known = [cell for cell in column if cell is not None]
     return bool(known) and all(isinstance(cell, int | float) and not isinstance(cell, bool) for cell in known)
-
-
-def _line(cells: Sequence[str], widths: Sequence[int], sides: Sequence[str]) -> str:
-    return "  ".join(
-        f"{cell:{side}{width}}" for cell, width, side in zip(cells, widths, sides, strict=True)
-    ).rstrip()

@@ -22,6 +22,15 @@ import click
 from pubsub_cluster.cli.common import cluster_options, data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.render import counted
 from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
+from pubsub_cluster.shm.log_setup import (
+    FORMAT_VARIABLE,
+    FORMATS,
+    LEVEL_VARIABLE,
+    LEVELS,
+    configure_logging,
+    log_settings,
+    logs_json,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -73,8 +82,32 @@ LOG_TAIL_LINES = 8
 @click.option(
     "--supervise", is_flag=True, help="Start the coordinator again when it ends without being told to."
 )
+@click.option(
+    "--log-level",
+    type=click.Choice(LEVELS, case_sensitive=False),
+    default="info",
+    envvar=LEVEL_VARIABLE,
+    show_default=True,
+    help="Lowest severity that the cluster's processes log.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(FORMATS, case_sensitive=False),
+    default="text",
+    envvar=FORMAT_VARIABLE,
+    show_default=True,
+    help="Log lines as text or as JSON objects.",
+)
 @json_option
-def start(config_file: Path | None, detach: bool, supervise: bool, as_json: bool, **options: Any) -> None:
+def start(
+    config_file: Path | None,
+    detach: bool,
+    supervise: bool,
+    log_level: str,
+    log_format: str,
+    as_json: bool,
+    **options: Any,
+) -> None:
     """Start a cluster; Ctrl-C stops it.
 
     Without numbers, two shards (one on a single CPU) are started for every two CPUs that may be used.
@@ -112,30 +145,31 @@ def start(config_file: Path | None, detach: bool, supervise: bool, as_json: bool
             seen=str(config.data_dir),
             remedy="Use it, stop it with `pubsub-cluster stop`, or choose another directory with --data.",
         )
-    if detach:
-        _start_detached(config, as_json, supervise)
-    elif supervise:
-        sys.exit(_run_supervised(config, as_json))
-    else:
-        sys.exit(_run_here(config, as_json))
+    with log_settings(log_level, log_format):
+        if detach:
+            _start_detached(config, as_json, supervise)
+            return
+        configure_logging("supervisor" if supervise else "coordinator")
+        if not logs_json():
+            note(f"Starting {counted(config.workers, 'worker')} on {config.data_dir} ...")
+        exit_code = _run_supervised(config, as_json) if supervise else _run_here(config, as_json)
+        if not logs_json():
+            note("Stopped.")
+        sys.exit(exit_code)
 
 
 def _run_here(config: ClusterConfig, as_json: bool) -> int:
     from pubsub_cluster.coordinator.running import run_coordinator
 
-    note(f"Starting {counted(config.workers, 'worker')} on {config.data_dir} ...")
-    exit_code = run_coordinator(
+    return run_coordinator(
         config, on_ready=lambda status: _print_ready(config, status, as_json, "Ctrl-C stops it.")
     )
-    note("Stopped.")
-    return exit_code
 
 
 def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
     from pubsub_cluster.coordinator.supervisor import Supervisor
     from pubsub_cluster.language.errors import error_from_dict
 
-    note(f"Starting {counted(config.workers, 'worker')} on {config.data_dir} ...")
     read_fd, write_fd = os.pipe()
     told: dict[str, Any] = {}
 
@@ -151,7 +185,6 @@ def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
     reader.join()
     if "error" in told:
         raise error_from_dict(told["error"])
-    note("Stopped.")
     return exit_code
 
 
@@ -161,9 +194,11 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
     from pubsub_cluster.language.paths import ensure_private_dir
 
     log = ensure_private_dir(config.data_dir) / LOG_NAME
+    if log.is_file() and not log.is_symlink():
+        log.replace(f"{log}.1")  # it may explain why the previous run ended
     module = SUPERVISOR_MODULE if supervise else COORDINATOR_MODULE
     read_fd, write_fd = os.pipe()
-    with os.fdopen(read_fd, "rb") as news, log.open("wb") as output:
+    with os.fdopen(read_fd, "rb") as news, log.open("ab") as output:
         child = subprocess.Popen(
             [sys.executable, "-m", module, "--ready-fd", str(write_fd)],
             stdin=subprocess.PIPE,
@@ -210,7 +245,7 @@ def _await_news(news: BinaryIO, log: Path) -> bytes:
         while time.monotonic() < deadline_s:
             has_news = select.select([news], [], [], POLL_S)[0]
             for line in lines.readlines():
-                if line.startswith(PREFIX) and line not in shown:
+                if PREFIX in line and line not in shown:
                     shown.add(line)
                     note(line.rstrip())
                     deadline_s = time.monotonic() + READY_WAIT_S_MAX

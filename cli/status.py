@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
+from pubsub_cluster.cli.status_summary import headline, health, summary
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -15,17 +16,19 @@ if TYPE_CHECKING:
 
 
 @click.command()
+@click.option("--all", "show_all", is_flag=True, help="Print every field, worker and segment.")
 @click.option("--prometheus", "as_metrics", is_flag=True, help="Print metrics as Prometheus reads them.")
 @cluster_options
 @json_option
-def status(connect: Callable[[], Client], as_metrics: bool, as_json: bool) -> None:
-    """Show the state of a running cluster.
+def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_json: bool) -> None:
+    """Show the health and state of a running cluster.
 
-    Subscriptions, generation, batches, counters, and a line for each worker.
+    The first line says HEALTHY, DEGRADED or UNHEALTHY. The reasons and main counters follow on one screen.
 
     \b
     Example:
       pubsub-cluster status
+      pubsub-cluster status --all
       pubsub-cluster status --json | jq .generation
       pubsub-cluster status --prometheus > /var/lib/node_exporter/pubsub_cluster.prom
     """
@@ -38,9 +41,11 @@ def status(connect: Callable[[], Client], as_metrics: bool, as_json: bool) -> No
 
         click.echo(exposition(found), nl=False)
     elif as_json:
-        emit_json(found)
+        emit_json({**found, "health": health(found)._asdict()})
+    elif show_all:
+        click.echo("\n".join([*headline(found), "", page(found)]))
     else:
-        click.echo(page(found))
+        click.echo(summary(found))
 
 
 def page(found: dict[str, Any]) -> str:

@@ -18,6 +18,7 @@ from pubsub_cluster.coordinator.children import Child
 from pubsub_cluster.coordinator.sockets import LAST, NOT_LAST, readable
 from pubsub_cluster.shm.entry_points import RETAINER_MODULE, TUNER_MODULE, WORKER_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
+from pubsub_cluster.shm.log_setup import event
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 from pubsub_cluster.workers import retained_messages as retainer_wire
@@ -117,6 +118,8 @@ class Backend:
                 )  # fmt: skip
                 self._due[child] = now_s + SPAWN_AGAIN_S
                 continue
+            extra = event("process_started", child=_name(child), child_pid=started.pid)
+            log.info("started %s (pid %d)", _name(child), started.pid, extra=extra)
             self._children[child] = started
             self._child_of[_identity(child, started)] = child
             self._poller.register(started.pidfd, zmq.POLLIN)
@@ -142,7 +145,7 @@ class Backend:
 
     def pids(self) -> dict[str, int]:
         """Return the pids of all running children by their names."""
-        return {_name(child).removeprefix("the "): process.pid for child, process in self._children.items()}
+        return {_name(child): process.pid for child, process in self._children.items()}
 
     def ended(self, ready: set[object]) -> list[int | None]:
         """Collect children whose pidfd is among `ready`; return them."""
@@ -152,7 +155,9 @@ class Backend:
             del self._child_of[_identity(child, process)]
             self._poller.unregister(process.pidfd)
             status = process.reap()
-            log.warning("%s (pid %d) ended with status %d", _name(child), process.pid, status)
+            level = logging.WARNING if status else logging.INFO
+            extra = event("process_exited", child=_name(child), child_pid=process.pid, status=status)
+            log.log(level, "%s (pid %d) ended with status %d", _name(child), process.pid, status, extra=extra)
             if child in self._desks:
                 self._desks[child].died()
         return [child for child in found if child not in self._desks]
@@ -231,4 +236,4 @@ def _identity(child: int | None, process: Child) -> bytes:
 
 
 def _name(child: int | None) -> str:
-    return {TUNER: "the tuner", RETAINER: "the retainer"}.get(child, f"worker {child}")
+    return {TUNER: "tuner", RETAINER: "retainer"}.get(child, f"worker {child}")

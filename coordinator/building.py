@@ -24,6 +24,7 @@ from pubsub_cluster.coordinator.state import Scheduler
 from pubsub_cluster.coordinator.tuning import Build, TunerDesk
 from pubsub_cluster.language.errors import error_from_dict
 from pubsub_cluster.shm.fault_points import fault_point
+from pubsub_cluster.shm.log_setup import event
 from pubsub_cluster.shm.memory import give_back_memory
 from pubsub_cluster.tuner import messages as wire
 
@@ -134,6 +135,8 @@ class BuildingDesk:
         base_rows = self.scheduler.generations[generation].base_counts[0]
         self.registry.base_rows = base_rows
         self.tuner.policy.published(base_rows, time.monotonic())
+        extra = event("swapped", generation=generation, rows=base_rows)
+        log.info("swapped to index generation %d: rows=%d", generation, base_rows, extra=extra)
         give_back_memory()
 
     def refused(self, generation: int, error: dict[str, Any], now_s: float) -> list[Instruction]:

@@ -10,6 +10,7 @@ from pubsub_cluster.coordinator.answers import Key, Reply, ReplyWindow, Waiting,
 from pubsub_cluster.coordinator.changes import ChangeDesk
 from pubsub_cluster.coordinator.frontend import Frontend
 from pubsub_cluster.coordinator.origins import Recalled
+from pubsub_cluster.coordinator.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.retained import RetainedDesk
@@ -26,6 +27,7 @@ class ChangeAnswers:
     resources: Resources
     frontend: Frontend
     window: ReplyWindow
+    refusals: RefusalLog
     registry: Registry
     store: ChangeStore
     retained: RetainedDesk
@@ -65,5 +67,8 @@ class ChangeAnswers:
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
         reply = change_reply(**fields)
         identity, request = self.window.finish(key, reply, keep=kept or not fields["results"])
-        self.resources.count.add("changes_applied", sum(bool(result["ok"]) for result in fields["results"]))
+        errors = [result["error"] for result in fields["results"] if not result["ok"]]
+        for error in errors:
+            self.refusals.add("changes", error["code"], error["condition"])
+        self.resources.count.add("changes_applied", len(fields["results"]) - len(errors))
         self.frontend.send(identity, reply.frames(request))

@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import errno
-import logging
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
@@ -32,6 +31,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue_packed import pack_catalogue
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import leave, tie_to_parent
+from pubsub_cluster.shm.log_setup import configure_logging
 from pubsub_cluster.shm.packed_file import PART_SUFFIX
 
 
@@ -129,7 +129,7 @@ def main(do: Callable[[KeeperTask], dict[str, Any]] = do, argv: list[str] | None
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s keeper %(message)s")
+    configure_logging("maintenance")
     try:
         answer = do(msgspec.json.decode(sys.stdin.buffer.read(), type=KeeperTask))
         body = {"ok": True, "done": answer}

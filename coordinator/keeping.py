@@ -46,6 +46,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.entry_points import BEHIND_MODULE, KEEPER_MODULE, VERIFIER_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import BEHIND_NICENESS
+from pubsub_cluster.shm.log_setup import event
 
 REST_S = 2.0
 TAIL_WHILE_CHANGING = 10
@@ -303,6 +304,7 @@ class KeeperDesk:
             self._failed(job, said["error"], now_s)
 
     def _done(self, job: Job, answer: dict[str, Any], now_s: float) -> None:
+        log.info("%s job ran for %.1f s", job.kind, job.seconds, extra=event("job_finished", kind=job.kind))
         job.answer = answer
         if job.number == 0:
             self.damage = None

@@ -20,6 +20,7 @@ import orjson
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.running import run_coordinator
 from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.shm.log_setup import configure_logging
 
 CANNOT_START = 3
 
@@ -30,14 +31,13 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--ready-fd", type=int, required=True)
     parser.add_argument("--parent", type=int, default=None, help="stop when this process ends")
     options = parser.parse_args(argv)
-    logging.basicConfig(level=logging.WARNING, format="%(asctime)s coordinator %(message)s")
+    configure_logging("coordinator")
 
     told = False
 
     def tell(body: dict[str, Any]) -> None:
         nonlocal told
         if told:
-            logging.error("%s", body)
             return
         told = True
         with os.fdopen(options.ready_fd, "wb") as pipe:
@@ -47,6 +47,8 @@ def main(argv: list[str] | None = None) -> int:
         config = ClusterConfig.from_json(orjson.loads(sys.stdin.buffer.read()))
         return run_coordinator(config, lambda found: tell({"ready": found}), options.parent)
     except PubSubError as error:
+        if told:
+            logging.getLogger("pubsub_cluster.coordinator").error("%s", error)
         status = 1 if told else CANNOT_START
         tell({"error": error.to_dict()})
         return status

@@ -20,6 +20,7 @@ from pubsub_cluster.coordinator.frontend import Frontend
 from pubsub_cluster.coordinator.instructions import CarryOut
 from pubsub_cluster.coordinator.intake import Intake, Publication
 from pubsub_cluster.coordinator.poison import keep_poison
+from pubsub_cluster.coordinator.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.retained import RetainedDesk
@@ -37,6 +38,7 @@ class PublishDesk:
     resources: Resources
     frontend: Frontend
     window: ReplyWindow
+    refusals: RefusalLog
     batches: BatchDesk
     scheduler: Scheduler
     registry: Registry
@@ -128,6 +130,8 @@ class PublishDesk:
         count.add("matches", batch.match_count)
         if batch.refused:
             count.add("events_refused", len(batch.refused))
+            for error in batch.refused.values():
+                self.refusals.add("events", error["code"], error["condition"])
         self.multicast.flush()
         delivery = self.delivery
         if delivery.sent or delivery.dropped:
@@ -172,7 +176,9 @@ class PublishDesk:
                 self._held[reply.waits_for] = publication, reply
                 held_count += 1
                 continue
-            refused_count += reply.error is not None
+            if reply.error is not None:
+                refused_count += 1
+                self.refusals.add("batches", reply.error.code, reply.error.condition)
             keep = not isinstance(reply.error, BusyError | StoreError)
             identity, request = window.finish(publication.key, reply, keep)
             answers.append((identity, reply.frames(request)))

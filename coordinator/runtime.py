@@ -44,6 +44,7 @@ from pubsub_cluster.coordinator.merge import ShardPage
 from pubsub_cluster.coordinator.observations import LayoutReports
 from pubsub_cluster.coordinator.publishing import PublishDesk
 from pubsub_cluster.coordinator.queries import ListenHandler
+from pubsub_cluster.coordinator.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.resizing import resize
 from pubsub_cluster.coordinator.resources import Resources
@@ -59,6 +60,7 @@ from pubsub_cluster.language.errors import BusyError, PubSubError, error_from_di
 from pubsub_cluster.language.protocol import Message, Op, PublishRequest
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.fault_points import fault_point
+from pubsub_cluster.shm.log_setup import event
 from pubsub_cluster.shm.memory import keep_memory
 from pubsub_cluster.shm.owner import unlink_segment
 from pubsub_cluster.tuner import messages as tuner_wire
@@ -106,6 +108,7 @@ class Coordinator:
         self._on_ready = on_ready
         self._parent_pid = parent_pid
         self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
+        self._was_ready = False
         self._look_around_s = 0.0
         self.started_s = time.monotonic()
         self.started_us = time.time_ns() // 1_000
@@ -128,6 +131,7 @@ class Coordinator:
         self.tuner = TunerDesk(resources.owner, FoldPolicy(config.retune_interval_s))
         self.self_check = SelfCheck(config.self_check_rows)
         self.window = ReplyWindow()
+        self.refusals = RefusalLog()
         self.frontend = Frontend(resources.client_endpoints, config.limits)
         self.backend = Backend(resources.worker_endpoint, allowed_cpus() if config.pin else [])
         self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
@@ -182,6 +186,7 @@ class Coordinator:
             resources=self.resources,
             frontend=self.frontend,
             window=self.window,
+            refusals=self.refusals,
             batches=self.batches,
             scheduler=self.scheduler,
             registry=self.registry,
@@ -204,6 +209,7 @@ class Coordinator:
             resources=self.resources,
             frontend=self.frontend,
             window=self.window,
+            refusals=self.refusals,
             registry=self.registry,
             store=self.store,
             retained=self.retained,
@@ -238,6 +244,7 @@ class Coordinator:
         """Serve until stopped by a signal or a client; return the exit status, or `AGAIN`."""
         gc.set_threshold(*GC_THRESHOLDS)
         keep_memory()
+        self._log_start()
         try:
             self.carry_out(self.scheduler.start())
             self.backend.spawn(TUNER, 0.0)
@@ -252,12 +259,21 @@ class Coordinator:
             self._tell_ready()
             while not self._stopping and self._parent_pid in (None, os.getppid()):
                 self._serve_once()
+            log.info("stopping after the accepted requests are answered", extra=event("stopping"))
             drained_s = time.monotonic() + DRAIN_S_MAX
             while not (self.changes.idle and self.publishing.idle) and time.monotonic() < drained_s:
                 self._serve_once()
             return AGAIN if self.keeper.exchange() and not self._stop_asked else 0
         finally:
             self._close()
+            log.info("stopped after %.1f s", time.monotonic() - self.started_s, extra=event("stopped"))
+
+    def _log_start(self) -> None:
+        config, endpoints = self.config, self.resources.client_endpoints
+        fields = {name: getattr(config, name) for name in ("data_dir", "shards", "replicas", "engine")}
+        settings = " ".join(f"{name}={value}" for name, value in fields.items())
+        log.info("starting: %s", settings, extra=event("starting", **fields))
+        log.info("listening on %s", ", ".join(endpoints), extra=event("listening", endpoints=endpoints))
 
     def _serve_once(self) -> None:
         now_s = time.monotonic()
@@ -325,10 +341,12 @@ class Coordinator:
         self.building.fold(self.batches.clock_us, now_s)
         self.building.form_groups(now_s)
         self.keeper.tick(now_s)
+        self.refusals.tick(now_s)
 
     def _close(self) -> None:
         # Each step is taken whatever becomes of the others; the last one named is the first to run.
         with contextlib.ExitStack() as steps:
+            steps.callback(self.refusals.flush)
             steps.callback(self.resources.close)
             steps.callback(self.frontend.close)
             steps.callback(self.multicast.close)
@@ -344,6 +362,7 @@ class Coordinator:
     ) -> None:
         if isinstance(message, PubSubError):
             self.resources.count.add("messages_refused", 1)
+            self.refusals.add("requests", message.code, message.condition)
             request = str(message.fields.get("request", ""))
             self.frontend.send(identity, Reply({}, error=message).frames(request))
             return
@@ -351,6 +370,7 @@ class Coordinator:
             reply = self._handle(identity, message, now_s)
             frames = None if reply is None else reply.frames(message.request)
         except PubSubError as error:
+            self.refusals.add("requests", error.code, error.condition)
             if error.code == "bad_message":
                 self.resources.count.add("messages_refused", 1)
             frames = Reply({}, error=error).frames(message.request)
@@ -365,6 +385,7 @@ class Coordinator:
             raise BusyError("the cluster is stopping", remedy="Send again later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return self.publishing.submit(identity, message, now_s)
+        log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):
             case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE as op:
@@ -484,12 +505,16 @@ class Coordinator:
     def _on_death(self, worker_idx: int | None, now_s: float) -> None:
         if worker_idx is not None:
             if not self.scheduler.workers[worker_idx].dismissed:
-                log.warning("worker %d died", worker_idx)
+                log.warning(
+                    "worker %d died; restarting it",
+                    worker_idx,
+                    extra=event("restarting", child=f"worker {worker_idx}"),
+                )
                 self.resources.count.add("worker_restarts", 1)
                 self.resources.check_segments()
             self.carry_out(self.scheduler.worker_died(worker_idx, self.resources.task_of(worker_idx), now_s))
             return
-        log.warning("the tuner died")
+        log.warning("the tuner died; restarting it", extra=event("restarting", child="tuner"))
         self.resources.count.add("tuner_restarts", 1)
         self.groups.died(now_s)
         chunk_idx = self.tuner.died(now_s)
@@ -516,7 +541,8 @@ class Coordinator:
                     self.backend.forget(worker_idx)
                     self.resources.give_seat(worker_idx)
                 case todo.Resized(shards, replicas):
-                    log.warning("resized to %d shards x %d replicas", shards, replicas)
+                    extra = event("resized", shards=shards, replicas=replicas)
+                    log.info("resized to %d shards x %d replicas", shards, replicas, extra=extra)
                     self.layouts.forget_observed()
                 case todo.DiscardPages(batch_no, shard_idx):
                     self.batches.discard_pages(batch_no, shard_idx)
@@ -532,6 +558,12 @@ class Coordinator:
 
     def _tell_ready(self) -> None:
         ready = self._serving and all(worker.ready for worker in self.scheduler.workers.values())
-        if self._on_ready is not None and ready:
-            callback, self._on_ready = self._on_ready, None
-            callback(self.status())
+        if not ready or self._was_ready:
+            return
+        self._was_ready = True
+        count, seconds = self.registry.live_count, time.monotonic() - self.started_s
+        log.info(
+            "ready after %.1f s: subscriptions=%d", seconds, count, extra=event("ready", subscriptions=count)
+        )
+        if self._on_ready is not None:
+            self._on_ready(self.status())

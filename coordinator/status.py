@@ -80,6 +80,7 @@ def matching_status(
             "pid": backend.pid(None),
             "ready": tuner.ready,
             "restarts": tuner.restarts,
+            "last_build_failed": bool(tuner.history) and "error" in tuner.history[-1],
             "building": tuner.building.generation if tuner.building else None,
             "sampled_events": tuner.policy.sample_count,
         },

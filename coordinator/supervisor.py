@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
 from pubsub_cluster.coordinator.main import CANNOT_START
 from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE
 from pubsub_cluster.shm.lifeline import on_stop
+from pubsub_cluster.shm.log_setup import configure_logging, event
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
@@ -71,6 +72,7 @@ class Supervisor:
                 f"with status {status}" if status > 0 else f"by signal {-status}",
                 lived_s,
                 again_s,
+                extra=event("process_exited", child="coordinator", status=status),
             )
             self._wait(again_s)
         return 0
@@ -108,7 +110,7 @@ def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="pubsub_cluster.coordinator.supervisor")
     parser.add_argument("--ready-fd", type=int, required=True)
     options = parser.parse_args(argv)
-    logging.basicConfig(level=logging.WARNING, format="%(asctime)s supervisor %(message)s")
+    configure_logging("supervisor")
     return Supervisor(sys.stdin.buffer.read(), options.ready_fd).run()
 
 

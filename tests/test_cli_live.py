@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from clusters import wait_until
 
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.prometheus import METRICS, WORKER_METRICS
@@ -142,7 +143,7 @@ def test_a_whole_session(data_dir: Path) -> None:
         assert "subscriptions" in run("status", *data).stdout
         metrics = run("status", "--prometheus", *data).stdout
         assert metrics.count("\n# TYPE ") == len(METRICS) + len(WORKER_METRICS) + 2, "the status has them all"
-        assert re.search(r'_memory_bytes\{process="coordinator"\} \d{7,}\n', metrics)
+        assert re.search(r'_memory_bytes\{process="coordinator"\} [\d.]+e\+0[6-9]\n', metrics)
         built = result_of("tune", "now", *data)
         assert built["asked"] is True
         assert built["built"]["generation"] == built["generation"] >= 1
@@ -218,3 +219,30 @@ def test_refusal_to_start_is_the_same_in_the_background(data_dir: Path) -> None:
         assert done.returncode == 1
         assert "does not have the mode of a private directory" in done.stderr
         assert "chmod 700" in done.stderr
+
+
+def test_the_log_and_the_status_follow_a_session(data_dir: Path) -> None:
+    data = ("--data", str(data_dir))
+
+    def logged(name: str) -> list[dict[str, Any]]:
+        records = map(json.loads, (data_dir / "coordinator.log").read_text().splitlines())
+        return [record for record in records if record.get("event") == name]
+
+    started = result_of("start", "--detach", "--workers", "1", "--log-format", "json", *data)
+    try:
+        assert run("status", *data).stdout.startswith("HEALTHY  1 of 1 worker ready")
+        assert "cluster id" in run("status", "--all", *data).stdout
+        assert result_of("status", *data)["health"] == {"verdict": "healthy", "problems": []}
+        result_of("subscribe", "a = 1", *data)
+        result_of("tune", "now", *data)
+        run("unsubscribe", "unknown", *data)
+        run("publish", "-", *data, text='{"a": 1}\n[1]\n[2]\n')
+        os.kill(started["pids"]["worker 0"], signal.SIGKILL)
+        wait_until(lambda: logged("restarting"), "the restart is logged")
+    finally:
+        result_of("stop", *data)
+    assert [len(logged(name)) for name in ("starting", "ready", "stopping", "stopped")] == [1] * 4
+    assert logged("listening")[0]["endpoints"] == [started["endpoint"]]
+    assert logged("swapped")[-1]["rows"] == 1
+    assert {one["kind"]: one["count"] for one in logged("refused")} == {"changes": 1, "events": 2}
+    assert [(one["level"], one["status"]) for one in logged("process_exited")] == [("warning", -9)]

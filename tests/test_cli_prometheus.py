@@ -25,14 +25,14 @@ SAMPLE = re.compile(r'(pubsub_cluster_[a-z_]+)(\{[a-z]+="[\w ]+"(,[a-z]+="\d+")*
 def test_what_a_status_has_is_told_with_its_kind() -> None:
     lines = exposition(STATUS).splitlines()
     assert "pubsub_cluster_uptime_seconds 1.5" in lines
-    assert "pubsub_cluster_subscriptions 3" in lines
+    assert "pubsub_cluster_subscriptions 3.0" in lines
     assert "# TYPE pubsub_cluster_subscriptions gauge" in lines
     assert "# TYPE pubsub_cluster_matches_total counter" in lines
-    assert "pubsub_cluster_matches_total 7" in lines
-    assert 'pubsub_cluster_worker_busy_seconds_total{worker="0",shard="0",replica="0"} 2.5' in lines
-    assert 'pubsub_cluster_worker_ready{worker="4",shard="1",replica="0"} 0' in lines
-    assert "pubsub_cluster_shared_memory_bytes 15" in lines
-    assert 'pubsub_cluster_memory_bytes{process="worker 0"} 20' in lines
+    assert "pubsub_cluster_matches_total 7.0" in lines
+    assert 'pubsub_cluster_worker_busy_seconds_total{replica="0",shard="0",worker="0"} 2.5' in lines
+    assert 'pubsub_cluster_worker_ready{replica="0",shard="1",worker="4"} 0.0' in lines
+    assert "pubsub_cluster_shared_memory_bytes 15.0" in lines
+    assert 'pubsub_cluster_memory_bytes{process="worker 0"} 20.0' in lines
     samples = [line for line in lines if not line.startswith("#")]
     assert all(SAMPLE.fullmatch(line) for line in samples)
     assert len(samples) == 11  # what an older cluster does not tell is left out

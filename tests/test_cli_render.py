@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from rich.cells import cell_len
+from rich.console import Console
 
 from pubsub_cluster.cli import render, tune
 from pubsub_cluster.cli.progress import Progress
@@ -62,16 +64,37 @@ def test_status_page_shows_what_it_does_not_know() -> None:
     assert "12,34" not in text
 
 
+def drawn(bar: Progress, after_s: float, width: int = 200) -> str:
+    [line] = Console(width=width, height=24).render_lines(bar.render(bar._started_s + after_s, width))
+    return "".join(part.text for part in line).rstrip()
+
+
+def test_user_text_is_neither_markup_nor_control() -> None:
+    given, shown = "[red]a[/b] :smile: \x1b[2J\n", r"[red]a[/b] :smile: \x1b[2J\n"
+    assert render.table([given], [[given]], "").splitlines() == [shown, "-" * len(shown), shown]
+    for total in (None, 2):
+        bar = Progress("Loading", total, "rules")
+        bar.advance(1, given)
+        assert drawn(bar, 1.0).endswith(shown)
+
+
+@pytest.mark.parametrize("width", [24, 25, 40])
+def test_wide_characters_stay_aligned_and_numbers_stay_whole(width: int) -> None:
+    lines = render.table(("city", "n"), [("東京" * 20, 10**9), ("Bern", 1)], "", width).splitlines()
+    assert {cell_len(line) for line in lines} == {width}
+    assert lines[2].endswith("...  1,000,000,000")
+
+
 def test_progress_line_says_share_rate_and_remark() -> None:
     bar = Progress("Loading", 200, "alerts")
     bar.advance(50, "12 matches")
-    line = bar.line(bar._started_s + 2.0)
+    line = drawn(bar, 2.0)
     assert line.startswith("  Loading")
     assert " 25 %" in line
     assert line.endswith("50 alerts  25/s  12 matches")
     unknown = Progress("Loading", None, "B")
     unknown.advance(2048)
-    assert "2.0 KiB" in unknown.line(unknown._started_s + 1.0)
+    assert "2.0 KiB" in drawn(unknown, 1.0)
 
 
 def test_a_table_fits_the_width() -> None:
@@ -99,7 +122,7 @@ def test_a_narrow_terminal_is_what_it_says(monkeypatch: pytest.MonkeyPatch) -> N
 def test_a_progress_line_fits_the_width() -> None:
     bar = Progress("Publishing", 336_776, "flights")
     bar.advance(336_776, "9,160,000 matches, generation 12")
-    line = bar.line(bar._started_s + 12.0, 79)
+    line = drawn(bar, 12.0, 79)
     assert len(line) <= 79
     assert "336,776 flights" in line
 

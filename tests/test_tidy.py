@@ -300,3 +300,4 @@ def test_light_entries_stay_light(arguments: list[str]) -> None:
     }
     assert "pubsub_cluster" in loaded
     assert not loaded & {"numba", "llvmlite", "pyspark", "pandas", "pyarrow", "duckdb", "matplotlib"}
+    assert not loaded & {"rich", "prometheus_client"}

@@ -29,6 +29,7 @@ from pubsub_cluster.shm.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.layout import attach_layout, layout_lengths, move_layout
 from pubsub_cluster.shm.lifeline import SYSTEM_TURN_US, gently, leave, take_turns, tie_to_parent
+from pubsub_cluster.shm.log_setup import configure_logging
 from pubsub_cluster.shm.memory import give_back_memory, use_one_heap
 from pubsub_cluster.shm.owner import Owner, unlink_segment
 from pubsub_cluster.shm.slab import SlabReader
@@ -338,7 +339,7 @@ def main(argv: list[str] | None = None) -> int:
     tie_to_parent(options.parent)
     use_one_heap()
     take_turns(SYSTEM_TURN_US)  # its parent's are short
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s tuner %(message)s")
+    configure_logging("tuner")
     return TunerLoop(options.endpoint).run()
 
 

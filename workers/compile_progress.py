@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import sys
 import time
 from collections.abc import Callable
 
+from pubsub_cluster.shm.log_setup import event, logs_json
 from pubsub_cluster.workers.kernel_store import CACHE_VARIABLE, KernelStore
 
 PROGRESS_VARIABLE = "PUBSUB_CLUSTER_PROGRESS"
 PREFIX = "pubsub-cluster: compiling kernels"
 INTERVAL_S = 3.0
+log = logging.getLogger("pubsub_cluster.worker")
 
 
 class CompileProgress:
@@ -46,7 +49,11 @@ class CompileProgress:
 
     def _print(self, text: str) -> None:
         self._printed_s = self._clock()
-        if os.environ.get(PROGRESS_VARIABLE) != "0" and sys.stderr is not None:
+        if os.environ.get(PROGRESS_VARIABLE) == "0":
+            return
+        if logs_json():
+            log.warning("%s%s", PREFIX, text, extra=event("compiling"))
+        elif sys.stderr is not None:
             with contextlib.suppress(OSError, ValueError):  # a closed stream must not stop matching
                 sys.stderr.write(f"{PREFIX}{text}\n")
                 sys.stderr.flush()

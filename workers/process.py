@@ -12,6 +12,7 @@ import importlib
 import logging
 
 from pubsub_cluster.shm.lifeline import SHORT_TURN_US, gently, leave, pin_to, take_turns, tie_to_parent
+from pubsub_cluster.shm.log_setup import configure_logging
 
 log = logging.getLogger("pubsub_cluster.worker")
 
@@ -28,7 +29,7 @@ def main(argv: list[str] | None = None) -> int:
     tie_to_parent(options.parent)
     pinned = pin_to(options.cpu)
     take_turns(SHORT_TURN_US)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s worker %(message)s")
+    configure_logging(f"worker-{options.worker}")
     if options.cpu is not None and pinned is None:
         log.warning("cannot pin to CPU %d here; running unpinned", options.cpu)
 

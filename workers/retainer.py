@@ -27,6 +27,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.text_form import parse_text
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import SYSTEM_TURN_US, leave, take_turns, tie_to_parent
+from pubsub_cluster.shm.log_setup import configure_logging
 from pubsub_cluster.workers import retained_messages as wire
 from pubsub_cluster.workers.retained import Batch, RetainedEvents, told_as_json
 
@@ -208,7 +209,7 @@ def main(argv: list[str] | None = None) -> int:
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
     take_turns(SYSTEM_TURN_US)  # its parent's are short
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s retainer %(message)s")
+    configure_logging("retainer")
     return RetainerLoop(options.endpoint).run()
 
 

@@ -7,16 +7,17 @@ and no percentage. Nothing is drawn where standard error is no terminal.
 from __future__ import annotations
 
 import sys
-import threading
 import time
 from collections.abc import Callable
 from types import TracebackType
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from pubsub_cluster.cli.render import shorten
+from pubsub_cluster.cli.progress import start_live
+from pubsub_cluster.cli.render import printable
 
-REDRAW_S = 0.5
-WIDTH = 79
+if TYPE_CHECKING:
+    from rich.live import Live
+    from rich.text import Text
 
 R = TypeVar("R")
 
@@ -34,14 +35,12 @@ class Stages:
         self._name = ""
         self._begin_s = time.perf_counter()
         self._end_s: float | None = None
-        self._shown = sys.stderr.isatty()
-        self._done = threading.Event()
-        self._clock = threading.Thread(target=self._tick, name="stages", daemon=True)
+        self._live: Live | None = None
 
     def __enter__(self) -> Stages:
         """Start the clock."""
-        if self._shown:
-            self._clock.start()
+        if sys.stderr.isatty():
+            self._live = start_live(self._render, animated=True)
         return self
 
     def __exit__(
@@ -49,18 +48,14 @@ class Stages:
     ) -> None:
         """Wipe the line."""
         self._end_s = time.perf_counter()
-        self._done.set()
-        if self._shown:
-            self._clock.join()
-            self._write("")
-            sys.stderr.write("\r")
-            sys.stderr.flush()
+        if self._live is not None:
+            self._live.stop()
 
     def say(self, name: str) -> None:
         """Begin a stage."""
         self._name = name
-        if self._shown:
-            self._draw()
+        if self._live is not None:
+            self._live.refresh()
 
     def run(self, name: str, work: Callable[[], R]) -> R:
         """Do a stage."""
@@ -72,13 +67,8 @@ class Stages:
         """Seconds since the beginning."""
         return round((self._end_s or time.perf_counter()) - self._begin_s, 2)
 
-    def _tick(self) -> None:
-        while not self._done.wait(REDRAW_S):
-            self._draw()
+    def _render(self) -> Text:
+        from rich.text import Text
 
-    def _draw(self) -> None:
-        self._write(f"  {self._name[:1].upper()}{self._name[1:]} ... {self.seconds:.0f} s")
-
-    def _write(self, text: str) -> None:
-        sys.stderr.write("\r" + shorten(text, WIDTH).ljust(WIDTH))
-        sys.stderr.flush()
+        line = f"  {self._name[:1].upper()}{self._name[1:]} ... {self.seconds:.0f} s"
+        return Text(printable(line), no_wrap=True, overflow="crop")

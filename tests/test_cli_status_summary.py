@@ -1,0 +1,58 @@
+"""The health verdict, and a summary that fits one screen."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+import pytest
+
+from pubsub_cluster.cli.status_summary import health, summary
+
+
+def workers(*ready: bool) -> list[dict[str, Any]]:
+    return [
+        {"worker": i, "pid": 100 + i, "shard": i % 2, "ready": is_ready, "events": 5, "restarts": 1}
+        for i, is_ready in enumerate(ready)
+    ]
+
+
+TUNER = {"pid": 7, "ready": True, "restarts": 1}
+STATUS = {
+    "pid": 1, "endpoint": "ipc://" + "/long" * 20, "engine": "layout", "uptime_s": 61.5, "shards": 2,
+    "replicas": 1, "resizing": None, "generation": 1, "subscriptions": 9, "delta_rows": 0, "listeners": 0,
+    "batches_open": 0, "chunks_free": 4, "fallback_events": 1_234, "memory": {}, "segments": {},
+    "counters": defaultdict(lambda: 10**12), "durable_receivers": defaultdict(int), "tuner": TUNER,
+    "workers": workers(True, True), "self_check": {"differences": 0}, "durable": {"damage": None},
+}  # fmt: skip
+PROBLEMS = [
+    ({"workers": workers(True, False, True)}, "unhealthy", "1 shard"),
+    ({"workers": workers(*[True] * 255, False)}, "degraded", "1 worker is not ready"),
+    ({"self_check": {"differences": 2}}, "unhealthy", "2 wrong answers"),
+    ({"durable": {"damage": {"condition": "disk full"}}}, "unhealthy", "disk full"),
+    ({"tuner": {**TUNER, "ready": False}}, "degraded", "tuner"),
+    ({"tuner": {**TUNER, "last_build_failed": True}}, "degraded", "build failed"),
+    ({"chunks_free": 0}, "degraded", "backpressure"),
+]
+
+
+def test_past_restarts_leave_a_cluster_healthy() -> None:
+    assert health(STATUS) == ("healthy", [])
+    assert summary(STATUS).startswith("HEALTHY  2 of 2 workers ready, up 0:01:01")
+    assert "fallback events    1,234" in summary(STATUS)
+
+
+@pytest.mark.parametrize(("change", "verdict", "reason"), PROBLEMS)
+def test_the_verdict_and_its_reason_come_first(change: dict[str, Any], verdict: str, reason: str) -> None:
+    first, second, *_ = summary(STATUS | change).splitlines()
+    assert first.startswith(verdict.upper()) and reason in second
+
+
+def test_many_workers_and_problems_fit_one_screen(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    status = dict(STATUS)
+    for change, _, _ in PROBLEMS:
+        status |= change
+        lines = summary(status).splitlines()
+        assert len(lines) < 24 and max(map(len, lines)) <= 80
+        assert any("starting  " in line for line in lines), "the worker in trouble is listed"
