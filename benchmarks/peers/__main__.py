@@ -12,12 +12,14 @@ from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Settings
 from pubsub_cluster.benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.peers.report import CSV, figures_of
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, RULER_VARIANTS, SYSTEMS, configure
+from pubsub_cluster.benchmarks.peers.systems import ENGINE, RULER_VARIANTS, SYSTEMS, configure
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 
-DEFAULT_RUNS = (*WORKLOADS, "W0:1000000", "SERVICE:1000000", "NESTED:1000000")
+DEFAULT_RUNS = (*WORKLOADS, "W0:1000000", "NESTED:1000000")
 PEER_RULES_MAX = 100_000
-"""Larger runs load once, and leave out the peers unless they are named."""
+"""Larger runs measure only Engine, unless other systems are named."""
+LOADS = {("SERVICE", 100_000): 3}
+"""Loading takes most of a run's time, so by default it is repeated on one workload only."""
 
 
 def _positive(text: str) -> int:
@@ -43,7 +45,7 @@ def _parser() -> argparse.ArgumentParser:
         "--survey", dest="system", action="store_const", const=RULER_VARIANTS, help="all event-ruler variants"
     )
     add("--rounds", type=_positive, default=usual.rounds, help="timed rounds (%(default)s)")
-    add("--loads", type=_positive, help=f"loads of engine and event-ruler ({usual.loads}; 1 in large runs)")
+    add("--loads", type=_positive, help="loads of engine and event-ruler (3 on SERVICE, otherwise 1)")
     add("--load-budget", type=_positive, default=usual.load_budget_s, help="seconds per peer (%(default)s)")
     add("--keep", action="store_true", help=f"replace these runs in benchmarks/results/{CSV}.csv")
     return parser
@@ -51,9 +53,9 @@ def _parser() -> argparse.ArgumentParser:
 
 def _compare(name: str, size: int, options: argparse.Namespace) -> None:
     is_large = size > PEER_RULES_MAX
-    names = dict.fromkeys(options.system or ((ENGINE, CLUSTER) if is_large else SYSTEMS))
+    names = dict.fromkeys(options.system or ((ENGINE,) if is_large else SYSTEMS))
     systems = [configure(system, name) for system in names]
-    loads = options.loads or (1 if is_large else Settings().loads)
+    loads = options.loads or LOADS.get((name, size), 1)
     comparison = Comparison(WORKLOADS[name], size, Settings(options.rounds, loads, options.load_budget))
     figures = list(figures_of(name, size, comparison.run(systems)))
     for one in figures:

@@ -33,8 +33,8 @@ class Settings(NamedTuple):
     """Timed rounds, loads of Engine and event-ruler, a peer's time to load, and the time to warm up."""
 
     rounds: int = 5
-    loads: int = 3
-    load_budget_s: float = 30.0
+    loads: int = 1
+    load_budget_s: float = 40.0
     warm_up_s: float = 2.0
 
 

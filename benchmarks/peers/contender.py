@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 
 from pubsub_cluster.benchmarks.peers.process import UNLIMITED_S, Cost, DriverProcess
@@ -34,10 +33,10 @@ class Contender:
         return self.process.timed("load", budget_s)
 
     def warm_up(self, events: list[bytes], seconds: float) -> None:
-        """Match the same events for a while, then wait for the background work that this causes."""
+        """Match the same events for some CPU seconds, then wait for the background work this causes."""
         self._put_events(events)
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
+        deadline = self.process.cpu_s() + seconds
+        while self.process.cpu_s() < deadline:
             self.process.call("batch", seconds)
             self.process.call("write")
             self.process.call("read")

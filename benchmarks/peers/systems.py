@@ -14,8 +14,8 @@ RULER_VARIANTS = tuple(
     f"{RULER}:{options}"
     for options in ("default", "reuse", "unstructured", "reuse+unstructured", "flat", "reuse+flat")
 )
-RULER_BEST = {"W0": "unstructured", "SERVICE": "reuse+unstructured"}
-"""The variant that matches fastest, where it is not the default; ``--survey`` compares them."""
+RULER_BEST = {"SERVICE": "reuse+unstructured"}
+"""The variant that matches fastest, where it is not ``unstructured``; ``--survey`` compares them."""
 SELECTIVE_KEY = {"SERVICE": "service", "WEBHOOKS": "repository", "WEBHOOKS-WIDE": "repository"}
 """Both peers test fields in name order, and are far faster when the selective one sorts first."""
 
@@ -41,6 +41,6 @@ def configure(name: str, workload: str) -> System:
     if name == QUAMINA:
         command, operators = fetch.quamina_command(), rules.QUAMINA_OPERATORS
     else:
-        options = name.partition(":")[2] or RULER_BEST.get(workload, "default")
+        options = name.partition(":")[2] or RULER_BEST.get(workload, "unstructured")
         command, operators = (*fetch.ruler_command(), *options.split("+")), rules.RULER_OPERATORS
     return System(name, command, functools.partial(rules.pattern, operators), SELECTIVE_KEY.get(workload, ""))
