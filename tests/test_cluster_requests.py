@@ -210,7 +210,7 @@ def test_a_refused_event_matches_and_tells_nobody(cluster: Cluster) -> None:
         ]
         inbox = listener.listen("echo", timeout_s=60.0)
         for batch in (
-            [{"hollow": float("nan")}, {"hollow": 2}, "nothing", {"": 1}],
+            [{"hollow": float("nan")}, {"hollow": 2}, "nothing", {1: 1}],
             b'{"hollow":NaN}\n{"hollow":2}\n{"hollow":\n{"":1}\n',
         ):
             found = publisher.publish(batch, ids=True)

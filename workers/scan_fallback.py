@@ -57,7 +57,7 @@ def _convert_values(flat: FlatBatch, documents: memoryview, batch_format: str, n
     columns = (column.tolist() for column in (rows, flat.name[rows], whole[rows], flat.stop[rows]))
     for row, name, start, stop in zip(*columns, strict=True):
         token = documents[start:stop].tobytes()
-        value = known.get((name, token))
+        value: Any = known.get((name, token))
         if value is None:
             try:
                 value = known[name, token] = reader.scalar(
@@ -98,9 +98,10 @@ def _append_events(
                         (number[name], KIND_NUMBER, *_key(value, len(flat.name) + len(rows), wide), 0)
                     )
         stop[event] = len(flat.name) + len(rows)
+    scanned: tuple[Any, ...] = flat.name, flat.kind, flat.whole, flat.part, flat.stop
     columns = [
         np.concatenate((old, np.array([row[at] for row in rows], old.dtype)))
-        for at, old in enumerate((flat.name, flat.kind, flat.whole, flat.part, flat.stop))
+        for at, old in enumerate(scanned)
     ]
     arrays = map(frozen, (first, stop, *columns, np.frombuffer(data, np.uint8)))
     return FlatBatch._make((flat.event_count, *arrays, flat.refused, wide, len(events)))
