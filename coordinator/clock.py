@@ -47,8 +47,10 @@ class Clock:
 
     def at(self, given: int | None) -> int:
         """Return the time of acceptance of a batch whose checked `at` field is `given`."""
-        now_us = self.last_us if self._injected else _now_us()
-        self.last_us = max(self.last_us, now_us if given is None else given)
+        if given is None:
+            given = self.last_us if self._injected else time.time_ns() // 1_000
+        if given > self.last_us:
+            self.last_us = given
         if self._marks is not None and not self._injected:
             self._marks.clock_us = self.last_us
         return self.last_us

@@ -17,6 +17,10 @@ class MetadataTable:
         """Return a subscription's metadata, if it has any."""
         return self._data.get(subscription_id)
 
+    def copy(self) -> dict[str, bytes]:
+        """Return all metadata, by subscription id."""
+        return dict(self._data)
+
     def forget(self, subscription_ids: list[str]) -> None:
         """Forget what removed subscriptions said of themselves."""
         if self._data:

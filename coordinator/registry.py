@@ -114,6 +114,10 @@ class Registry:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
         return name, row, self._live_row(row, name)
 
+    def all_metadata(self) -> dict[str, bytes]:
+        """Return a copy of the metadata, by subscription id."""
+        return self._metadata.copy()
+
     def take_schema(self, schema: Schema) -> None:
         """Read expressions by an extended schema from now on."""
         self.schema = schema
@@ -185,7 +189,7 @@ class Registry:
         owner = self._reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
         window = window_of(columns, windows, row) if windows else None
-        return Live(int(columns.handle[row]), owner, *_given(window), self._metadata.get(name))
+        return Live(int(columns.handle[row]), owner, *given_window(window), self._metadata.get(name))
 
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
@@ -387,7 +391,7 @@ def _rows_of(staged: list[Staged]) -> NewRows:
     return NewRows(handles, names, owners, forms, valid_from, valid_until)
 
 
-def _given(window: tuple[int, int] | None) -> tuple[int | None, int | None]:
+def given_window(window: tuple[int, int] | None) -> tuple[int | None, int | None]:
     """Return a window as it was given: None where it is unbounded."""
     if window is None:
         return None, None

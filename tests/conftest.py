@@ -262,12 +262,12 @@ def _harmless(pid: int) -> bool:
 def engines_use_kernels() -> Iterator[None]:
     """Keep small engines from answering with the naive matcher, which tests compare them with."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("pubsub_cluster.embedded.matcher.INTERPRETED_S_MAX", 0.0)
+        patch.setattr("pubsub_cluster.embedded.matcher.keeps_interpreting", lambda _: False)
         yield
 
 
 @pytest.fixture
 def interpreted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let small engines answer without kernels, however long it takes."""
-    monkeypatch.setattr("pubsub_cluster.embedded.matcher.INTERPRETED_S_MAX", float("inf"))
+    monkeypatch.setattr("pubsub_cluster.embedded.matcher.keeps_interpreting", lambda _: True)
     monkeypatch.setattr("pubsub_cluster.embedded.interpreter.CALL_S_MAX", float("inf"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -103,6 +104,26 @@ def test_a_failed_build_costs_only_speed(caplog: pytest.LogCaptureFixture) -> No
     with mock.patch.object(index, "build_layout", side_effect=MemoryError) as build:
         assert engine.match({"a": 1}) == engine.match({"a": 1}) == ["s"]
     assert build.call_count == 1 and "not rebuilt" in caplog.text
+
+
+@pytest.mark.parametrize("bulk", [True, False])
+def test_ctrl_c_does_not_shift_ids(bulk: bool) -> None:
+    engine, apply = Engine(), table.Registry.apply
+
+    def interrupted(registry: table.Registry, count: int) -> None:
+        apply(registry, 1)
+        signal.raise_signal(signal.SIGINT)
+        apply(registry, count - 1)
+
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with mock.patch.object(table.Registry, "apply", interrupted), pytest.raises(KeyboardInterrupt):
+            engine.subscribe_many([{"expr": "a = 1"}] * 2) if bulk else engine.subscribe("a = 1")
+    finally:
+        signal.signal(signal.SIGINT, previous)
+    engine.subscribe("a = 2", id="later")
+    assert engine.match({"a": 1}) == (["s1", "s2"] if bulk else ["s1"])
+    assert engine.match({"a": 2}) == ["later"]
 
 
 def test_threads_get_their_own_answers(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,7 +59,8 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
     return Precompiled(folder, _compiler.target_cpu(), files, compiled)
 
 
-def _run_kernels(matchers: Iterable[str]) -> None:
+def run_matching_kernels() -> None:
+    """Compile or load the kernels that `Engine` calls."""
     writer = CatalogueWriter.in_memory(1)
     catalogue = CatalogueReader.of(writer)
     engine = MatchEngine(catalogue)
@@ -68,9 +69,13 @@ def _run_kernels(matchers: Iterable[str]) -> None:
     event = engine.read(payload.header, payload.buffers)
     engine.single_event_matcher(EMPTY_GENERATION).match(event, writer.counts(), 0, 0)
     Visibility(catalogue).warm_up()
+
+
+def _run_kernels(matchers: Iterable[str]) -> None:
+    run_matching_kernels()
     lines = [b'{"a":"text"}']
     LineSieve([b"text"]).passing(lines)
     LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project(lines)
     measure_steps(scale=0.01)
     for name in matchers:
-        engine_plugin().MatcherEngine(catalogue, name=name).warm_up()
+        engine_plugin().MatcherEngine(CatalogueReader.of(CatalogueWriter.in_memory(1)), name=name).warm_up()

@@ -21,6 +21,15 @@ SAMPLE_INTERVAL = 31
 """Calls per sampled call, once there are enough events; a prime, to stay out of step with the caller."""
 
 
+def keeps_interpreting(spent_s: float) -> bool:
+    """Return whether the kernels are not yet worth loading, or not yet compiled."""
+    if spent_s < INTERPRETED_S_MAX:
+        return True
+    from pubsub_cluster.embedded.compiling import is_compiling  # imports Numba
+
+    return is_compiling()
+
+
 class Matcher:
     """Finds the catalogue rows that match events. Not thread-safe."""
 
@@ -51,7 +60,7 @@ class Matcher:
         """Match a checked payload."""
         if self._is_sample_due():
             self._sample.add(payload.header, payload.buffers)
-        if self._index is None and self._interpreter.spent_s < INTERPRETED_S_MAX:
+        if self._index is None and keeps_interpreting(self._interpreter.spent_s):
             found = self._interpreter.match(payload, now_us)
             if found is not None:
                 return found

@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
+import itertools
 import os
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import orjson
 
 from pubsub_cluster.coordinator.backup import BACKUP_KIND, check_backup_path
+from pubsub_cluster.coordinator.registry import given_window
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.errors import StartError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.shm.change_groups import GROUP_CHANGES, Change, read_groups, write_groups
+from pubsub_cluster.shm.catalogue_rows import window_of
+from pubsub_cluster.shm.change_groups import GROUP_CHANGES, SUBSCRIBE, Change, read_groups, write_groups
 from pubsub_cluster.shm.packed_file import PackedFile, PackedWriter, opened
 
 
 class Snapshot(NamedTuple):
-    """What `write` stores; it shares nothing mutable with the engine."""
+    """What `write` stores; later changes of the engine do not affect it."""
 
     facts: dict[str, Any]
-    changes: list[Change]
+    changes: Iterator[Change]
 
 
 def snapshot_of(table: SubscriptionTable, clock_us: int) -> Snapshot:
@@ -37,13 +42,28 @@ def snapshot_of(table: SubscriptionTable, clock_us: int) -> Snapshot:
         "clock_us": clock_us,
         "engine": {"limits": limits, "rows_max": table.live_max},
     }
-    return Snapshot(facts, table.live_changes())
+    return Snapshot(facts, _live_changes(table))
+
+
+def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
+    """Copy what may change now; leave the work per subscription to the iterator, which needs no lock."""
+    reader, rows, metadata = table.reader, table.live_rows(), table.registry.all_metadata()
+    columns, window_count = reader.columns, table.registry.catalogue.counts().windows
+    ids, sources = table.ids[rows], table.sources.take(rows.tolist())
+    owner_name = functools.cache(reader.owner_name)
+
+    def change(version: int, row: int, id: str, source: bytes) -> Change:
+        window = given_window(window_of(columns, window_count, row) if window_count else None)
+        handle, owner = columns.handle.item(row), owner_name(columns.owner.item(row))
+        return Change(version, SUBSCRIBE, handle, id, owner, source, *window, metadata.get(id))
+
+    return map(change, itertools.count(1), rows.tolist(), ids, sources)
 
 
 def write(path: Path, snapshot: Snapshot) -> None:
     """Replace a file atomically and durably; raises `StoreError`."""
     facts, changes = snapshot
-    groups = (changes[start : start + GROUP_CHANGES] for start in range(0, len(changes), GROUP_CHANGES))
+    groups = iter(lambda: list(itertools.islice(changes, GROUP_CHANGES)), [])
     try:
         path = Path(os.path.realpath(path))  # replace the target of a link, not the link
         check_backup_path(path)

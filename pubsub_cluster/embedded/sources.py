@@ -22,10 +22,13 @@ class Sources:
 
     def append(self, expression: bytes) -> None:
         """Add the expression of the next row."""
-        self._tail.append(expression)
         if len(self._tail) == BLOCK_ROWS:
-            self._blocks.append(zlib.compress(msgspec.msgpack.encode(self._tail), 1))
+            self._blocks += [zlib.compress(msgspec.msgpack.encode(self._tail), 1)]
             self._tail = []
+        self._tail.append(expression)
+
+    def __len__(self) -> int:
+        return BLOCK_ROWS * len(self._blocks) + len(self._tail)
 
     def take(self, rows: Sequence[int]) -> list[bytes]:
         """Return the expressions of some rows, in their order."""

@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.staging import Answer
+from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.sources import Sources
 from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.language.expression import Expression
@@ -25,7 +26,7 @@ from pubsub_cluster.shm.catalogue_copy import copy_live_rows
 from pubsub_cluster.shm.catalogue_move import Copy
 from pubsub_cluster.shm.catalogue_rows import live_rows, window_of
 from pubsub_cluster.shm.catalogue_store import I4, CatalogueStore, rows_for
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.change_groups import Change
 
 DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
@@ -61,6 +62,7 @@ class SubscriptionTable:
         self._compact_if_due()
         try:
             change, answer = stage(item)
+            self._apply([change])
         except BaseException as error:
             self.registry.rollback()
             self._set_remedy(error)
@@ -68,9 +70,9 @@ class SubscriptionTable:
                 raise
             self.compact()
             return self.change(stage, item)
-        self._apply([change])
         return answer
 
+    @interrupt_deferred()
     def change_many(self, op: Op, items: Sequence[Any]) -> list[Answer | PubSubError]:
         """Apply changes of one kind in order; a refused one has its error in its place."""
         self._compact_if_due()
@@ -111,17 +113,6 @@ class SubscriptionTable:
         """Return the rows of all subscriptions, oldest first."""
         return live_rows(self.reader.columns, self._row_count, self.registry.version)
 
-    def live_changes(self) -> list[Change]:
-        """Return changes that would recreate all subscriptions, in version order."""
-        rows: list[int] = np.sort(self.live_rows()).tolist()
-        changes = []
-        for row, source in zip(rows, self.sources.take(rows), strict=True):
-            name, _, live = self.registry.live(self.ids[row])
-            version = self.registry.row_versions.version_of(row)
-            rest = live.valid_from, live.valid_until, live.metadata
-            changes.append(Change(version, SUBSCRIBE, live.handle, name, live.owner, source, *rest))
-        return sorted(changes)
-
     def expressions(self, rows: Sequence[int]) -> list[Expression]:
         """Return the expression trees of some rows."""
         return [
@@ -136,6 +127,7 @@ class SubscriptionTable:
         window = window_of(self.reader.columns, self.registry.catalogue.counts().windows, row)
         return window is None or window[0] <= now_us < window[1]
 
+    @interrupt_deferred()
     def compact(self) -> None:
         """Move the live rows to a new catalogue; ids and handles stay the same."""
         registry, rows = self.registry, self.live_rows()
@@ -164,8 +156,14 @@ class SubscriptionTable:
             error.remedy = f"Unsubscribe some, or create the Engine with a larger {setting}."
 
     def _apply(self, changes: list[Change]) -> None:
-        self.registry.apply(len(changes))
-        self._record(changes)
+        first_row = self._row_count
+        try:
+            self.registry.apply(len(changes))
+            self._record(changes)
+        except BaseException:  # rows without an id would shift the ids of all later rows
+            self._row_count, stop = len(self.sources), self.registry.catalogue.counts().rows
+            self._record(changes[self._row_count - first_row : stop - first_row])
+            raise
 
     def _record(self, changes: list[Change]) -> None:
         row = self._row_count

@@ -11,6 +11,7 @@ import contextlib
 import gc
 import inspect
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import Any
 
 import numba
@@ -27,6 +28,23 @@ KERNELS: list[Kernel] = []
 """Every kernel that has been imported."""
 
 _PROGRESS = CompileProgress(_cache.STORE)
+_MAY_COMPILE = ContextVar("may_compile", default=True)
+
+
+class _NotCachedError(Exception):
+    pass
+
+
+def runs_from_cache(run: Callable[[], None]) -> bool:
+    """Call a function, but stop it and return False at the first kernel that would have to be compiled."""
+    token = _MAY_COMPILE.set(False)
+    try:
+        run()
+    except _NotCachedError:
+        return False
+    finally:
+        _MAY_COMPILE.reset(token)
+    return True
 
 
 def target_cpu() -> str:
@@ -122,6 +140,8 @@ class Kernel(registry.CPUDispatcher):
             name = self._cache.file_name(sig, self.targetctx)
             if _cache.STORE.read(name) is not None:
                 return super().compile(sig)
+            if not _MAY_COMPILE.get():
+                raise _NotCachedError
             _PROGRESS.missing()
             with _cache.STORE.lock(name), _collection_paused():
                 if _cache.STORE.read(name) is None:
