@@ -71,6 +71,7 @@ class BareEngines:
 
 def _serve(folder: Path, workload: Workload, event_count: int, pipe: Any) -> None:
     part = map_part(open_folder(folder).paths[0])
+    assert part.layout is not None
     engine = MatchEngine(part.catalogue)
     engine.warm_up()
     engine.attach_layout(GENERATION, part.layout)

@@ -191,8 +191,7 @@ def trees() -> str:
     names = list(
         dict.fromkeys(row["figure"].partition(", time /")[0] for row in rows if "/ layout" in row["figure"])
     )
-    has_choice = any(row["figure"] == "tree chosen" for row in rows)
-    heads = [f"{name} / layout" for name in names] + ["chosen", "chosen / better"] * has_choice
+    heads = [f"{name} / layout" for name in names]
     lines = [
         "| ranges x width | subscriptions | matches | layout, us/event | engine, us/event | "
         + " | ".join(heads)
@@ -201,10 +200,6 @@ def trees() -> str:
     ]
     for (workload, size), line in found.items():
         cells = [_ratio(line.get(f"{name}, time / layout's")) for name in names]
-        if has_choice:
-            chosen = line.get("tree chosen")
-            cells.append("" if chosen is None else "tree" if float(chosen["value"]) else "tables")
-            cells.append("" if chosen is None else shown(line["chosen / better"]["value"]))
         sizes = f"{shown(line['layout, bytes']['value'])} / {shown(line['S-tree, bytes']['value'])}"
         first = f"| {workload} | {int(size):,} | {shown(line['matches']['value'])} "
         times = " | ".join(with_range(line[f"{part}, time"]) for part in ("layout", "engine"))

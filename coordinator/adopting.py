@@ -164,6 +164,8 @@ def prebuilt_layout(resources: Resources, store: ChangeStore, registry: Registry
 def _as_built(resources: Resources, registry: Registry, found: LayoutGeneration) -> wire.Built | None:
     """Copy the only part's layout into a segment; say what a tuner would say of it."""
     layout = map_part(found.paths[0]).layout
+    if layout is None:
+        return None
     counts = tuple(registry.catalogue.counts())
     if tuple(layout.counts) != counts or len(layout.partition_cost) != resources.config.partitions:
         return None

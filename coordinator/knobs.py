@@ -23,7 +23,7 @@ from pubsub_cluster.tuner.messages import FrozenTable, Thresholds, Tune
 
 THRESHOLDS = ("bm_max", "b_min", "rp_min")
 MULTICAST_MOST = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
-MOST = {**MULTICAST_MOST, "tree": 1.0}
+MOST = {**MULTICAST_MOST, "tree": 1.0}  # `tree` is accepted for compatibility and has no effect
 NAMES = (*THRESHOLDS, "retune_interval_s", "self_check_rows", *MOST)
 WHOLE = ("self_check_rows", "multicast_groups", "tree")
 log = logging.getLogger(__name__)
@@ -150,12 +150,7 @@ class Knobs:
         kept = self._settings.statistics
         path = None if kept is None else str(self.data_dir / kept.file)
         tables = self._settings.tables
-        self.backend.send_tuner(Tune(_thresholds(self._settings), tables, path, self._tree()))
-
-    def _tree(self) -> bool | None:
-        """Return whether ranges are matched by a tree; None: where the cost model says so."""
-        found = self._settings.values.get("tree")
-        return None if found is None else bool(found)
+        self.backend.send_tuner(Tune(_thresholds(self._settings), tables, path))
 
     def told(self) -> dict[str, Any]:
         """Return everything that may be set, as it is, and what of it was set (the rest has its default).

@@ -20,6 +20,7 @@ from pubsub_cluster.language.payload import Payload
 from pubsub_cluster.language.payload_slice import slice_payload
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.layout_folder import LayoutGeneration, MappedPart, map_part, open_folder
+from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.engine import MatchEngine
 from pubsub_cluster.workers.visible import Visibility
 
@@ -143,10 +144,13 @@ class _Part:
 
     def __init__(self, mapped: MappedPart, schema: Schema) -> None:
         self.catalogue = mapped.catalogue
-        self.counts = mapped.layout.counts
-        self.version = mapped.layout.version
+        layout = mapped.layout
+        if layout is None:
+            layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, _GENERATION)
+        self.counts = layout.counts
+        self.version = layout.version
         self.engine = MatchEngine(mapped.catalogue, schema, LIMITS)
-        self.engine.attach_layout(_GENERATION, mapped.layout)
+        self.engine.attach_layout(_GENERATION, layout)
         self.visibility = Visibility(mapped.catalogue)
         names = [self.catalogue.owner_name(idx) for idx in range(self.catalogue.capacity.owners)]
         self._owners = pa.array([*names, None], pa.string())

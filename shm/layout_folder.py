@@ -39,6 +39,8 @@ FOLDER_FORMAT = 1
 PART_KIND, CHANGES_KIND = "layout", "changes"
 CURRENT_FILE, MANIFEST_FILE = "current.json", "manifest.json"
 GENERATIONS_KEPT = 3
+_TREE_VERSION = 2_275_185_018
+"""Layout version of earlier releases: the current columns plus those of an optional tree."""
 _CATALOGUE, _LAYOUT = "catalogue.", "layout."
 _CATALOGUE_COLUMNS = [name for name in CatalogueColumns._fields if name != "removed_version"]
 
@@ -120,11 +122,12 @@ class MappedPart(NamedTuple):
     Attributes
     ----------
     catalogue : CatalogueReader
-    layout : LayoutView
+    layout : LayoutView or None
+        None if the stored index is a tree, which earlier releases could write; build one from `catalogue`.
     """
 
     catalogue: CatalogueReader
-    layout: LayoutView
+    layout: LayoutView | None
 
 
 class MappedChanges(NamedTuple):
@@ -182,7 +185,8 @@ def map_part(path: Path) -> MappedPart:
         packed = PackedCatalogue(
             CatalogueCounts(*file.facts["counts"]), _columns(file, _CATALOGUE, _CATALOGUE_COLUMNS)
         )
-        layout = LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
+        has_tree = file.facts["versions"][1] == _TREE_VERSION and len(file.column(_LAYOUT + "tree_first")) > 0
+        layout = None if has_tree else LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
         return MappedPart(CatalogueReader.over(packed), layout)
 
 
@@ -223,7 +227,7 @@ def part_attributes(path: Path) -> list[str]:
 
 
 def _check_version(file: PackedFile) -> None:
-    if file.facts["versions"] != _versions():
+    if file.facts["versions"] not in (_versions(), [layout_version("catalogue"), _TREE_VERSION]):
         raise StoreError(
             f"the layout file {file.path.name} is of another version of pubsub-cluster",
             seen=file.facts["versions"],

@@ -102,7 +102,7 @@ def test_what_cannot_be_set_changes_nothing(client: Client) -> None:
     assert client.tune_show()["settings"] == before
 
 
-def test_a_forced_tree_answers_as_tables_do(client: Client) -> None:
+def test_the_tree_setting_changes_no_answer(client: Client) -> None:
     boxes = [((n % 40, n % 40 + 5), (n // 40, n // 40 + 3)) for n in range(400)]
     made = client.subscribe_many(
         {"id": f"box{n}", "expr": f"x between {x[0]} and {x[1]} and y between {y[0]} and {y[1]}"}
@@ -126,6 +126,6 @@ def test_a_forced_tree_answers_as_tables_do(client: Client) -> None:
         client.tune_set("tree", setting)
         next_generation(client)
         layout = client.tune_show()["layout"]
-        assert layout["tree_choice"]["is_used"] == bool(setting) == ("tree" in layout)
+        assert layout["tree_choice"]["is_used"] is False
         assert [found.tolist() for found in client.publish(events)] == expected
     client.tune_set("tree", None)

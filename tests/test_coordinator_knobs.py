@@ -86,21 +86,20 @@ def test_groups_and_when_events_go_to_them_are_set(tmp_path: Path) -> None:
         second.knobs.set("bm_max", 1e300)
 
 
-def test_a_tree_is_forced_forbidden_or_left_to_the_cost_model(tmp_path: Path) -> None:
+def test_the_tree_setting_is_still_accepted_and_stored(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     assert first.knobs.told()["tree"] == "auto"
     first.knobs.tell_tuner()
-    assert first.said[-1].tree is None
     assert settings_in_words(first.knobs.told())["tree"] == "auto (default)"
     for value, word in ((0, "off"), (1, "on")):
         first.knobs.set("tree", value)
-        assert first.knobs.told()["tree"] == value and first.said[-1].tree is bool(value)
+        assert first.knobs.told()["tree"] == value
         assert settings_in_words(first.knobs.told())["tree"] == f"{word} (set)"
     second = Parts(tmp_path)
     second.knobs.tell_tuner()
-    assert second.said[-1].tree is True
+    assert second.knobs.told()["tree"] == 1
     second.knobs.set("tree", None)
-    assert second.said[-1].tree is None
+    assert second.knobs.told()["tree"] == "auto"
     with pytest.raises(ProtocolError, match="whole"):
         second.knobs.set("tree", 0.5)
     with pytest.raises(LimitError, match="tree"):

@@ -14,7 +14,6 @@ from strategies import cases
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.trees import TreeChoice
 from pubsub_cluster.workers.engine import MatchEngine
 from pubsub_cluster.workers.kernels import reference_match
 from pubsub_cluster.workers.kernels.observe import CANDIDATES, PLACES, PROBES
@@ -23,13 +22,12 @@ from pubsub_cluster.workers.kernels.observe import CANDIDATES, PLACES, PROBES
 @settings(max_examples=40)
 @given(case=cases(), data=st.data())
 def test_counts_are_those_of_the_places_that_the_reference_finds(case: Any, data: st.DataObject) -> None:
-    """Clusters met and candidates agree, of tables, slots and tree; a table's cluster takes a probe."""
+    """Clusters met and candidates agree, of tables and slots; a table's cluster takes a probe."""
     catalogue = Case(case.expressions, case.schema)
     counts = catalogue.writer.counts()
     natural = build_layout(catalogue.reader, counts, 1, None, 1, 3)
     configuration = data.draw(configurations(natural))
-    trees = TreeChoice(data.draw(st.sampled_from((False, True))))
-    layout = build_layout(catalogue.reader, counts, 1, None, 1, 3, configuration, trees=trees)
+    layout = build_layout(catalogue.reader, counts, 1, None, 1, 3, configuration)
     engine = MatchEngine(catalogue.reader, case.schema)
     engine.attach_layout(1, layout)
     base = engine._generations[1].base
@@ -39,8 +37,8 @@ def test_counts_are_those_of_the_places_that_the_reference_finds(case: Any, data
     assert seen.event_count == len(values)
     places, candidates = reference_match.observe_events(base._tables, encoded.tables)
     for sums, kind in ((places, PLACES), (candidates, CANDIDATES)):
-        assert [int(seen.work[:-2, kind].sum()), *seen.work[-2:, kind].tolist()] == sums
-    assert (seen.work[:-2, PROBES] >= seen.work[:-2, PLACES]).all()
-    assert len(seen.work) == len(layout.table_mode) + 2
+        assert [int(seen.work[:-1, kind].sum()), *seen.work[-1:, kind].tolist()] == sums
+    assert (seen.work[:-1, PROBES] >= seen.work[:-1, PLACES]).all()
+    assert len(seen.work) == len(layout.table_mode) + 1
     again = base.observe(encoded, len(values))
     assert np.array_equal(again.work, seen.work), "scratch was not left clean"

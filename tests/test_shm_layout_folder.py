@@ -55,6 +55,7 @@ def test_a_mapped_part_matches_as_the_catalogue_that_it_was_made_of(tmp_path: Pa
     found = open_folder(tmp_path)
     assert (found.generation, found.subscriptions, found.facts) == (1, len(EXPRESSIONS), {"by": "test"})
     part = map_part(found.paths[0])
+    assert part.layout is not None
     assert part_attributes(found.paths[0]) == ["a", "b", "name", "c"]
     assert not any(column.flags.writeable for column in (*part.layout, *part.catalogue.columns))
     engine = MatchEngine(part.catalogue)

@@ -22,14 +22,14 @@ from pubsub_cluster.tuner.access import program_access
 from pubsub_cluster.tuner.carry import Carrier, among, find_carrier, what_is_known
 from pubsub_cluster.tuner.choice import choose_tables
 from pubsub_cluster.tuner.clusters import BlobWriter, Sections, deal_clusters
-from pubsub_cluster.tuner.configuration import EMPTY_CONFIGURATION, Configuration, check_configuration
+from pubsub_cluster.tuner.configuration import Configuration, check_configuration
 from pubsub_cluster.tuner.constants import CostConstants
 from pubsub_cluster.tuner.dealing import clauses_by_table, deal_clauses, price_literals, undealt_clauses
 from pubsub_cluster.tuner.entries import Bools
 from pubsub_cluster.tuner.last_layout import LastLayout
 from pubsub_cluster.tuner.packing import ResidualOrder, TablePacker, pack_beside, residual_order, slot_entries
 from pubsub_cluster.tuner.programs import step_programs
-from pubsub_cluster.tuner.source import Source, without
+from pubsub_cluster.tuner.source import Source
 from pubsub_cluster.tuner.statistics import EventStatistics
 from pubsub_cluster.tuner.tables import (
     find_lookup,
@@ -37,7 +37,6 @@ from pubsub_cluster.tuner.tables import (
     part_codes,
     radices,
 )
-from pubsub_cluster.tuner.trees import TreeChoice, TreePlan, pack_tree
 from pubsub_cluster.tuner.work import Work, prepare
 
 PARTITION_COUNT = 64
@@ -65,7 +64,6 @@ def build_layout(
     configuration: Configuration | Chooser | None = None,
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
-    trees: TreeChoice | None = None,
     last: LastLayout | None = None,
 ) -> LayoutArrays:
     """Build a layout of all rows below ``counts.rows`` that are not removed at `version`.
@@ -89,9 +87,6 @@ def build_layout(
         Of the cost model, as measured on this machine.
     max_bytes : int, optional
         Bound of the tables and clusters that the greedy may choose.
-    trees : TreeChoice, optional
-        Who decides whether a tree takes the place of tables; by default the cost model. Where tables are
-        given, there is none unless it is forced.
     last : LastLayout, optional
         Of the same catalogue: what stays as it is in it is taken over; it keeps in mind what this one is.
 
@@ -102,8 +97,8 @@ def build_layout(
     """
     work = prepare(catalogue, counts, version, sample)
     source, spaces, tests, predicates = work.source, work.spaces, work.tests, work.predicates
-    chosen, tree = _choose(work, configuration, constants, max_bytes, trees or TreeChoice())
-    indexed = _index(work, chosen, tree, partition_count, counts, last or LastLayout())
+    chosen = _choose(work, configuration, constants, max_bytes)
+    indexed = _index(work, chosen, partition_count, counts, last or LastLayout())
     bits = predicates.catalogue[predicates.point_count : predicates.slotted_count]
     program_start, program_code = step_programs(
         work.program_code, source.program_start, work.ways.probability
@@ -145,52 +140,33 @@ def _choose(
     given: Configuration | Chooser | None,
     constants: CostConstants | None,
     max_bytes: int | None,
-    trees: TreeChoice,
-) -> tuple[Configuration, TreePlan | None]:
-    """Choose the tables and the tree; `given` as in `build_layout`."""
-    tree = trees.forced(work, constants)
-    left = _without_boxes(work, tree)
+) -> Configuration:
+    """Choose the tables; `given` as in `build_layout`."""
     if isinstance(given, Configuration):
         chosen = given
     elif given is not None:
-        chosen = given(left, constants, max_bytes)
+        chosen = given(work, constants, max_bytes)
     else:
         known = (work.spaces, work.predicates, work.ways, work.statistics)
-        chosen = choose_tables(left.source.clause_count, left.clauses, *known, constants, max_bytes)
+        chosen = choose_tables(work.source.clause_count, work.clauses, *known, constants, max_bytes)
     check_configuration(chosen, np.diff(work.spaces.label_start))
-    if not isinstance(given, Configuration) and tree is None:
-        tree = trees.cheaper(work, chosen, constants)
-        chosen = chosen if tree is None else EMPTY_CONFIGURATION
-    return chosen, tree
-
-
-def _without_boxes(work: Work, tree: TreePlan | None) -> Work:
-    """Return what is left for tables and slots."""
-    return work if tree is None else work._replace(source=without(work.source, tree.boxes.clause))
+    return chosen
 
 
 def _index(
-    boxed: Work,
+    work: Work,
     configuration: Configuration,
-    tree: TreePlan | None,
     partition_count: int,
     counts: CatalogueCounts,
     last: LastLayout,
 ) -> _Indexed:
-    """Deal all clauses to the tree, tables and slots, and pack them."""
-    work = _without_boxes(boxed, tree)
+    """Deal all clauses to tables and slots, and pack them."""
     tables = _order_tables(configuration, work)
-    row_once = _rows_of_one_clause(boxed.source)
+    row_once = _rows_of_one_clause(work.source)
     rows = RowTally(len(row_once))
-    packer, clusters, order = _pack(
-        work, configuration, tables, partition_count, counts, last, row_once, rows
-    )
-    if tree is not None:
-        last.forget()
+    packer, clusters = _pack(work, configuration, tables, partition_count, counts, last, row_once, rows)
     ways, blob = work.ways, packer.blob
     partition, cost = deal_clusters(clusters, ways.slot_probability, packer.partition_cost)
-    packed = pack_tree(tree, boxed, order, row_once, len(partition), cost, blob)
-    rows.add(packed.target)
     access_start = np.zeros(len(ways.slot_probability) + 1, np.int32)
     np.cumsum(np.bincount(clusters.key, minlength=len(ways.slot_probability)), out=access_start[1:])
 
@@ -206,17 +182,15 @@ def _index(
         "part_code": np.array([code for table in tables for code in table.codes], np.int32),
         "part_multiplier": packer.multipliers(),
         "access_start": access_start,
-        "cluster_start": np.append(clusters.start, packed.cluster_start),
-        "cluster_partition": np.append(partition, packed.cluster_partition),
-        "cluster_attribute": np.append(ways.slot_attribute[clusters.key], packed.cluster_attribute),
-        **packed.columns,
+        "cluster_start": clusters.start,
+        "cluster_partition": partition,
+        "cluster_attribute": ways.slot_attribute[clusters.key],
         "cluster_blob": blob.words,
-        "partition_cost": packed.partition_cost,
+        "partition_cost": cost,
     }
     row_many = np.where(row_once, np.uint8(MANY_KEYS), np.uint8(MANY_CLAUSES))
     row_many *= rows.again
-    entry_count_max = max(packer.entry_count_max(clusters), packed.entry_count_max)
-    return _Indexed(columns, row_many, entry_count_max, blob.has_fronts)
+    return _Indexed(columns, row_many, packer.entry_count_max(clusters), blob.has_fronts)
 
 
 class _Table(NamedTuple):
@@ -246,7 +220,7 @@ def _pack(
     last: LastLayout,
     row_once: Bools,
     rows: RowTally,
-) -> tuple[TablePacker, Sections, ResidualOrder]:
+) -> tuple[TablePacker, Sections]:
     """Deal clauses to tables and slots, and pack them; return also what slots lead to."""
     predicates, ways = work.predicates, work.ways
     cells = map_cells(work.spaces, predicates, configuration, work.statistics.label)
@@ -273,7 +247,7 @@ def _pack(
     clusters = _pack_slots(work, by_table.pop(), carrier, order, row_once, blob, rows)
     entry_count = packer.entry_count + int(clusters.entry_count.sum())
     last.taken_over = 0.0 if carrier is None else carrier.taken_over / max(entry_count, 1)
-    return packer, clusters, order
+    return packer, clusters
 
 
 def _pack_slots(

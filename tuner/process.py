@@ -47,9 +47,8 @@ from pubsub_cluster.tuner.group_builder import form_group_map
 from pubsub_cluster.tuner.held import HeldSegments
 from pubsub_cluster.tuner.live import LiveTables, told
 from pubsub_cluster.tuner.payload_sample import PayloadSample
-from pubsub_cluster.tuner.report import summarise
+from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
 from pubsub_cluster.tuner.self_check import check_event
-from pubsub_cluster.tuner.trees import TreeChoice
 
 HEARTBEAT_S = 1.0
 MEASURE_AFTER_S = 3.0  # leaves the machine to the workers while they start
@@ -199,7 +198,6 @@ class TunerLoop:
         try:
             catalogue, counts = self._source(request, made)
             self._live.thresholds, self._live.frozen = self._tune.thresholds, self._tune.frozen
-            trees = TreeChoice(self._tune.tree)
             arrays = build_layout(
                 catalogue,
                 counts,
@@ -209,13 +207,12 @@ class TunerLoop:
                 partition_count=self._setup.partition_count,
                 configuration=self._live.configure,
                 constants=self._constants,
-                trees=trees,
                 last=self._live.last,
             )
             built_s = time.perf_counter()
             cost: list[float] = arrays.partition_cost.tolist()
             constants = self._constants or DEFAULT_CONSTANTS
-            summary = summarise(arrays, catalogue.attribute_name, constants)
+            summary = summarise(arrays, catalogue.attribute_name)
             columns, lengths = list(arrays), layout_lengths(arrays)
             del arrays
             segment = move_layout(columns, lengths, request.generation, self._owner)
@@ -224,7 +221,7 @@ class TunerLoop:
                 "constants_measured": self._constants is not None,
                 "tables_chosen_anew": self._live.reason,
                 "taken_over": round(self._live.last.taken_over, 3),
-                "tree_choice": trees.weighed.to_dict(),
+                **RETIRED_KEYS,
                 "decisions": self._told(catalogue),
                 **self._known_events(),
                 "build_ms": round((built_s - started_s) * 1_000),

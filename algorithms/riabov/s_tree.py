@@ -1,7 +1,7 @@
 """S-tree: an unbalanced tree of boxes, packed top-down (Aggarwal et al. 1999; RIABOV section 3).
 
 Idea. An event is a point, a subscription a box; a search goes down from the root, into every child whose
-bounding box holds the point. How boxes are packed: `tuner.s_tree`, which layouts have their trees from, too.
+bounding box holds the point. How boxes are packed: `tuner.s_tree`.
 Open ends count as the outermost finite ends of all boxes (`packed_tree.bounded`). The paper says nothing of
 changes: `packed_tree.Forest` does.
 

@@ -90,6 +90,7 @@ def meaning(packed: PackedCatalogue) -> list[tuple[Any, ...]]:
 def answers(part: Any, values: Sequence[Any], schema: Schema) -> list[list[int]]:
     """Return the handles that a mapped part gives for each event."""
     engine = MatchEngine(part.catalogue, schema)
+    assert part.layout is not None
     engine.attach_layout(1, part.layout)
     found = rows_of_events(engine.match(raw_batch(values), 1, part.layout.counts))
     return [part.catalogue.columns.handle[rows].tolist() for rows in found]
@@ -136,7 +137,7 @@ def test_parts_answer_as_the_naive_matcher(found: Any, part_count: int, tmp_path
     for number, placed in enumerate(place(written, part_count)):
         path = folder / f"part-{number}.packed"
         facts, summary = make_part(folder, placed, path, len(rows))
-        assert facts.subscriptions == summary["subscriptions"] == map_part(path).layout.counts.rows
+        assert facts.subscriptions == summary["subscriptions"] == map_part(path).catalogue.capacity.rows
         for mine, more in zip(got, answers(map_part(path), values, found.schema), strict=True):
             mine += more
     order = sorted(range(len(rows)), key=lambda n: rows[n]["id"].encode())
