@@ -1,11 +1,10 @@
-"""What a layout costs to build: all of it, and where the last one is taken over as far as it stays.
+"""What a layout costs to build after some subscriptions have changed.
 
     python -m pubsub_cluster.benchmarks.builds [--subscriptions 1000000] [--rounds 5] [--keep]
 
-In a catalogue in private memory some subscriptions are replaced by others between two layouts. After each
-change the same layout is built in both ways, one after the other, in turns; the time is that of a processor.
-Tables are kept and followed by the dynamic algorithm, as the tuner does (`tuner.live`), by either
-way on its own. Every layout answers a batch, and is compared with brute force.
+In a catalogue in private memory some subscriptions are replaced by others between two layouts. The time is
+CPU time. Tables are kept and followed by the dynamic algorithm, as the tuner does (`tuner.live`).
+Every layout answers a batch, and is compared with brute force.
 """
 
 from __future__ import annotations
@@ -24,7 +23,6 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.layout import LayoutArrays
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.constants import CostConstants
 from pubsub_cluster.tuner.live import LiveTables
 from pubsub_cluster.tuner.statistics import EventSample
 from pubsub_cluster.workers.engine import MatchEngine
@@ -32,7 +30,6 @@ from pubsub_cluster.workers.engine import MatchEngine
 CSV = "builds"
 CHANGES = (100, 1_000, 10_000, 40_000)
 SAMPLED, CHECKED = 4_000, 8
-WHOLE, TAKEN_OVER = "whole", "taking over"
 
 
 class Changing:
@@ -64,34 +61,6 @@ class Changing:
         self.live = np.append(self.live, np.arange(first, first + count))
 
 
-class Way:
-    """One way of building the layouts of a catalogue that changes."""
-
-    def __init__(self, name: str, changing: Changing, sample: EventSample) -> None:
-        self.name = name
-        self._changing, self._sample = changing, sample
-        self._live = LiveTables()
-        self._constants = CostConstants()
-
-    def build(self) -> tuple[LayoutArrays, float, float]:
-        """Return the next layout, how long it took a processor (ms), and the share that was taken over."""
-        changing, live = self._changing, self._live
-        started_s = time.thread_time()
-        layout = build_layout(
-            changing.catalogue,
-            changing.writer.counts(),
-            changing.version,
-            self._sample,
-            changing.version,
-            configuration=live.configure,
-            constants=self._constants,
-            last=live.last if self.name == TAKEN_OVER else None,
-        )
-        took_ms = 1e3 * (time.thread_time() - started_s)
-        live.last.settle(layout)
-        return layout, took_ms, live.last.taken_over
-
-
 def check(changing: Changing, rules: Rules, layout: LayoutArrays, events: Events) -> None:
     """Compare a layout's answers with brute force."""
     engine = MatchEngine(changing.catalogue, EMPTY_SCHEMA)
@@ -108,38 +77,34 @@ def check(changing: Changing, rules: Rules, layout: LayoutArrays, events: Events
 
 
 def measure(workload: str, subscriptions: int, rounds: int, seed: int = 1) -> list[Figure]:
-    """Measure both ways after changes of every size."""
-    inserted = (rounds + 1) * sum(CHANGES)
+    """Measure builds after changes of every size."""
+    inserted = (rounds + 1) * sum(CHANGES) + CHANGES[0]
     made = WORKLOADS[workload].make(subscriptions=subscriptions + inserted, seed=seed)
     rules, events = made.rules(), made.events(SAMPLED)
     changing, sample = Changing(rules, subscriptions, seed), EventSample()
     sample.add(events.raw())
-    ways = [Way(name, changing, sample) for name in (WHOLE, TAKEN_OVER)]
-    figures = []
-    for way in ways:  # the first layout, and one from which on nothing more is to be said of the tables
-        way.build()
-    changing.change(CHANGES[0])
-    for count in CHANGES:
-        for way in ways:
-            way.build()
-        took: dict[str, list[float]] = {way.name: [] for way in ways}
-        share = 0.0
-        for number in range(rounds):
-            changing.change(count)
-            for way in ways[:: 1 if number % 2 else -1]:
-                layout, took_ms, taken_over = way.build()
-                took[way.name].append(took_ms)
-                share = max(share, taken_over)
-                check(changing, rules, layout, events.slice(0, CHECKED))
-        key = (seed, workload, subscriptions)
-        for name, all_ms in took.items():
-            spread = f"{min(all_ms):.0f} to {max(all_ms):.0f}"
-            figure = f"build after {count:,} were replaced, {name}"
-            figures.append(Figure(figure, float(np.median(all_ms)), "ms of a processor", "", spread, *key))
-            sys.stderr.write(f"{figure}: {np.median(all_ms):.0f} ms ({spread})\n")
-        figures.append(
-            Figure(f"entries taken over after {count:,} were replaced", 100.0 * share, "%", "", "", *key)
+    live = LiveTables()
+
+    def build_ms(replaced: int) -> float:
+        changing.change(replaced)
+        counts, version = changing.writer.counts(), changing.version
+        started_s = time.thread_time()
+        layout = build_layout(
+            changing.catalogue, counts, version, sample, version, configuration=live.configure
         )
+        took_ms = 1e3 * (time.thread_time() - started_s)
+        check(changing, rules, layout, events.slice(0, CHECKED))
+        return took_ms
+
+    build_ms(CHANGES[0])  # chooses the tables
+    figures = []
+    for count in CHANGES:
+        build_ms(count)  # warm-up
+        all_ms = [build_ms(count) for _ in range(rounds)]
+        median, spread = float(np.median(all_ms)), f"{min(all_ms):.0f} to {max(all_ms):.0f}"
+        name = f"build after {count:,} were replaced, whole"
+        figures.append(Figure(name, median, "ms of a processor", "", spread, seed, workload, subscriptions))
+        sys.stderr.write(f"{name}: {median:.0f} ms ({spread})\n")
     return figures
 
 

@@ -53,7 +53,6 @@ WORDS = {
     "build_cpu_ms": "of it on a processor",
     "write_ms": "time to write",
     "tables_chosen_anew": "tables chosen anew because",
-    "taken_over": "share taken over as it was",
 }
 SWITCH = {"off": "0", "on": "1"}
 TABLES_SHOWN = 24
@@ -333,6 +332,8 @@ def page(found: dict[str, Any]) -> str:
     if "statistics" in found:
         found["statistics"] = statistics_in_words(found["statistics"])
     layout.pop("decisions", None)  # `tune log` has them
+    for retired in ("tree_choice", "taken_over"):
+        layout.pop(retired, None)
     tables = layout.pop("tables", [])
     history = found.pop("history", [])[-HISTORY_SHOWN:]
     parts = [fields(_in_words(found))]

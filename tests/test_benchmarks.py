@@ -179,11 +179,10 @@ def test_the_list_names_all_workloads() -> None:
 
 
 @pytest.mark.usefixtures("small_heap")
-def test_layouts_are_built_in_both_ways(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_builds_are_timed_and_checked(monkeypatch: pytest.MonkeyPatch) -> None:
     """After changes of each size; and a layout that still has what is gone is not taken for right."""
     monkeypatch.setattr(builds, "CHANGES", (40,))
     found = {figure.figure: figure for figure in builds.measure("W0", 3_000, 2)}
-    assert found["entries taken over after 40 were replaced"].value > 80.0
     assert found["build after 40 were replaced, whole"].value > 0.0
     rules = WORKLOADS["W0"].make(subscriptions=100, seed=1).rules()
     changing = builds.Changing(rules, 60, 1)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import math
 import threading
 from types import SimpleNamespace
 from typing import Any
@@ -97,8 +96,7 @@ def check_sums(dynamic: DynamicClustering) -> None:
         assert first == pytest.approx(second, abs=1e-9), name
 
 
-@pytest.mark.parametrize("takes_over", [False, True])
-def test_tables_follow_what_changes_and_every_layout_answers_right(takes_over: bool) -> None:
+def test_tables_follow_what_changes_and_every_layout_answers_right() -> None:
     changing, live = Changing(3 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
     kinds, first = [], 0
@@ -113,9 +111,7 @@ def test_tables_follow_what_changes_and_every_layout_answers_right(takes_over: b
             1,
             configuration=live.configure,
             constants=CONSTANTS,
-            last=live.last if takes_over else None,
         )
-        live.last.settle(layout)
         assert bool(live.reason) == (turn == 0)
         first = first or len(layout.table_mode)
         kinds += [decision.kind for decision in live.decisions]
@@ -171,21 +167,19 @@ def test_the_greedy_chooses_anew_where_most_is_new() -> None:
     sample = sample_of(WORKLOAD.events(400, False))
 
     def build() -> None:
-        layout = build_layout(
+        build_layout(
             changing.catalogue, changing.writer.counts(), changing.version, sample, 1,
-            configuration=live.configure, constants=CONSTANTS, last=live.last,
+            configuration=live.configure, constants=CONSTANTS,
         )  # fmt: skip
-        live.last.settle(layout)
 
     build()
     assert live.reason == "no tables to start from"
     changing.change(SIZE // 10)
     build()
-    assert live.reason == "" and live.last.taken_over > 0.5
+    assert live.reason == ""
     changing.change(2 * SIZE // 3)
     build()
     assert live.reason == "most clauses are new" and live.decisions == []
-    assert live.last.taken_over == 0.0, "everybody is dealt anew"
 
 
 class Builds:
@@ -200,9 +194,8 @@ class Builds:
         changing, live = self.changing, self.live
         layout = build_layout(
             changing.catalogue, changing.writer.counts(), changing.version, self.sample, 1,
-            configuration=live.configure, constants=CONSTANTS, last=live.last,
+            configuration=live.configure, constants=CONSTANTS,
         )  # fmt: skip
-        live.last.settle(layout)
         changing.check(layout, WORKLOAD.events(3, False))
         found = describe_tables(layout, changing.catalogue.attribute_name)
         return {tuple(sorted(table["attributes"])) for table in found}
@@ -218,7 +211,6 @@ def test_tables_that_nothing_is_followed_from_stay_until_much_is_new(monkeypatch
     for _ in range(2):
         builds.changing.change(SIZE // 25)
         assert builds.next() == tables and live.reason == "" and live._dynamic is None
-        assert live.last.taken_over > 0.5
     builds.changing.change(SIZE // 25)
     builds.next()
     assert live.reason == "many clauses are new", "together they are"
@@ -285,24 +277,6 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
     (told_of,) = said
     assert isinstance(told_of, BuildFailed) and "half of it was done" in str(told_of.error)
     assert loop._live is not before
-
-
-def test_nothing_is_taken_over_from_a_segment_that_was_let_go_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    changing = Changing(SIZE)
-    loop = process.TunerLoop("inproc://nobody")
-    for name, part in {"live": LiveTables(), "catalogues": SimpleNamespace(drop=lambda _: None)}.items():
-        monkeypatch.setattr(loop, f"_{name}", part, raising=False)
-    last = loop._live.last
-    counts = changing.writer.counts()
-    last.settle(build_layout(changing.catalogue, counts, 1, None, 1, last=last))
-    loop._last_segment = "the last"
-    loop._held.drop("another")
-    loop._let_go(math.inf)
-    assert last.base is not None
-    loop._held.drop("the last")
-    loop._let_go(math.inf)
-    assert last.base is None
-    loop._context.destroy(linger=0)
 
 
 def test_constants_are_measured_by_no_gentle_thread(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,15 +19,13 @@ from pubsub_cluster.shm.code_space import I4, U1
 from pubsub_cluster.shm.layout import LayoutArrays, freeze_layout, layout_info
 from pubsub_cluster.shm.memory import give_back_memory
 from pubsub_cluster.tuner.access import program_access
-from pubsub_cluster.tuner.carry import Carrier, among, find_carrier, what_is_known
 from pubsub_cluster.tuner.choice import choose_tables
-from pubsub_cluster.tuner.clusters import BlobWriter, Sections, deal_clusters
+from pubsub_cluster.tuner.clusters import BlobWriter, Sections, deal_clusters, pack_entries
 from pubsub_cluster.tuner.configuration import Configuration, check_configuration
 from pubsub_cluster.tuner.constants import CostConstants
-from pubsub_cluster.tuner.dealing import clauses_by_table, deal_clauses, price_literals, undealt_clauses
+from pubsub_cluster.tuner.dealing import clauses_by_table, deal_clauses, price_literals
 from pubsub_cluster.tuner.entries import Bools
-from pubsub_cluster.tuner.last_layout import LastLayout
-from pubsub_cluster.tuner.packing import ResidualOrder, TablePacker, pack_beside, residual_order, slot_entries
+from pubsub_cluster.tuner.packing import TablePacker, residual_order, slot_entries
 from pubsub_cluster.tuner.programs import step_programs
 from pubsub_cluster.tuner.source import Source
 from pubsub_cluster.tuner.statistics import EventStatistics
@@ -64,7 +62,6 @@ def build_layout(
     configuration: Configuration | Chooser | None = None,
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
-    last: LastLayout | None = None,
 ) -> LayoutArrays:
     """Build a layout of all rows below ``counts.rows`` that are not removed at `version`.
 
@@ -87,8 +84,6 @@ def build_layout(
         Of the cost model, as measured on this machine.
     max_bytes : int, optional
         Bound of the tables and clusters that the greedy may choose.
-    last : LastLayout, optional
-        Of the same catalogue: what stays as it is in it is taken over; it keeps in mind what this one is.
 
     Returns
     -------
@@ -98,7 +93,7 @@ def build_layout(
     work = prepare(catalogue, counts, version, sample)
     source, spaces, tests, predicates = work.source, work.spaces, work.tests, work.predicates
     chosen = _choose(work, configuration, constants, max_bytes)
-    indexed = _index(work, chosen, partition_count, counts, last or LastLayout())
+    indexed = _index(work, chosen, partition_count)
     bits = predicates.catalogue[predicates.point_count : predicates.slotted_count]
     program_start, program_code = step_programs(
         work.program_code, source.program_start, work.ways.probability
@@ -157,14 +152,12 @@ def _index(
     work: Work,
     configuration: Configuration,
     partition_count: int,
-    counts: CatalogueCounts,
-    last: LastLayout,
 ) -> _Indexed:
     """Deal all clauses to tables and slots, and pack them."""
     tables = _order_tables(configuration, work)
     row_once = _rows_of_one_clause(work.source)
     rows = RowTally(len(row_once))
-    packer, clusters = _pack(work, configuration, tables, partition_count, counts, last, row_once, rows)
+    packer, clusters = _pack(work, configuration, tables, partition_count, row_once, rows)
     ways, blob = work.ways, packer.blob
     partition, cost = deal_clusters(clusters, ways.slot_probability, packer.partition_cost)
     access_start = np.zeros(len(ways.slot_probability) + 1, np.int32)
@@ -216,8 +209,6 @@ def _pack(
     configuration: Configuration,
     tables: list[_Table],
     partition_count: int,
-    counts: CatalogueCounts,
-    last: LastLayout,
     row_once: Bools,
     rows: RowTally,
 ) -> tuple[TablePacker, Sections]:
@@ -226,53 +217,24 @@ def _pack(
     cells = map_cells(work.spaces, predicates, configuration, work.statistics.label)
     lookup = find_lookup(predicates, ways, cells)
     codes = [table.codes for table in tables]
-    carrier = find_carrier(last, work, codes, counts)
-    table_of = undealt_clauses(work.source.clause_count, len(codes)) if carrier is None else carrier.table_of
-    deal_clauses(work.clauses, table_of, price_literals(codes, predicates, lookup, ways))
-    by_table = clauses_by_table(table_of, len(codes))
-    last.note(what_is_known(work, codes, table_of, counts))
-    del table_of
+    prices = price_literals(codes, predicates, lookup, ways)
+    by_table = clauses_by_table(deal_clauses(work.clauses, work.source.clause_count, prices), len(codes))
+    del prices
 
     order = residual_order(predicates, ways)
     blob = BlobWriter(4 * work.source.clause_count + 1024)
     packer = TablePacker(predicates, ways, lookup, cells, order, partition_count, blob, row_once)
     give_back_memory()  # Without this what the steps leave behind adds up to more than the result.
-    for number, table in enumerate(tables):
+    for table in tables:
         mine = by_table.pop()
-        carried = None if carrier is None else carrier.table(number, mine, table.codes, table.radix, lookup)
-        mine = mine if carried is None else carried.picked
         row = work.source.rows_of(mine)
-        rows.add(packer.add(work.clauses(mine), row, table.codes, table.radix, carried))
+        rows.add(packer.add(work.clauses(mine), row, table.codes, table.radix))
         give_back_memory()
-    clusters = _pack_slots(work, by_table.pop(), carrier, order, row_once, blob, rows)
-    entry_count = packer.entry_count + int(clusters.entry_count.sum())
-    last.taken_over = 0.0 if carrier is None else carrier.taken_over / max(entry_count, 1)
-    return packer, clusters
-
-
-def _pack_slots(
-    work: Work,
-    mine: I4,
-    carrier: Carrier | None,
-    order: ResidualOrder,
-    row_once: Bools,
-    blob: BlobWriter,
-    rows: RowTally,
-) -> Sections:
-    """Pack what hangs off slots, and count its rows."""
-    programs, ways = _program_slots(work), work.ways
-    carried = (
-        None if carrier is None else carrier.slots(mine, [slot for slots, _ in programs for slot in slots])
-    )
-    mine = mine if carried is None else carried.picked
-    entries = slot_entries(work.clauses(mine), work.source.rows_of(mine), ways, order, programs, row_once)
-    if carried is not None:
-        entries = entries.pick(among(entries.key, carried.key))
-        rows.add(carried.target)
-    chance = ways.slot_probability[entries.key]
-    clusters, _ = pack_beside(entries, chance, work.predicates, False, blob, carried)
+    mine = by_table.pop()
+    row = work.source.rows_of(mine)
+    entries = slot_entries(work.clauses(mine), row, ways, order, _program_slots(work), row_once)
     rows.add(entries.target[entries.target >= 0])
-    return clusters
+    return packer, pack_entries(entries, predicates, False, blob)
 
 
 class RowTally:

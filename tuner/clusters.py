@@ -41,17 +41,13 @@ class Sections(NamedTuple):
         Word of the whole blob.
     entry_count : int64[s]
     entry : int64[s]
-        One of the entries of each; -1: it was carried over.
-    words : int64[s]
-    is_front : bool[s]
+        One of the entries of each.
     """
 
     key: I8
     start: I8
     entry_count: I8
     entry: I8
-    words: I8
-    is_front: Bools
 
 
 class BlobWriter:
@@ -117,7 +113,6 @@ def pack_entries(
     predicates: Predicates,
     is_chained: bool,
     blob: BlobWriter,
-    fronts: bool | None = None,
 ) -> Sections:
     """Group, sort and pack entries.
 
@@ -128,14 +123,12 @@ def pack_entries(
     is_chained : bool
         Sections of one key follow each other and are told so.
     blob : BlobWriter
-    fronts : bool, optional
-        Whether sections may have fronts; by default where enough of them would.
     """
     order, new_group = _sorted_groups(entries)
     count = len(order)
     if count == 0:
         none = np.zeros(0, np.int64)
-        return Sections(none, none, none, none, none, none > 0)
+        return Sections(none, none, none, none)
     group_begin = np.flatnonzero(new_group)
     group_size = np.diff(np.append(group_begin, count))
     _sort_large_groups(entries, order, group_begin, group_size)
@@ -144,7 +137,7 @@ def pack_entries(
     begin = np.flatnonzero(within % CLUSTER_ENTRIES_MAX == 0)
     shares = Shares(order, begin, np.diff(np.append(begin, count)))
     key = entries.key[order[begin]]
-    form_of = plan_forms(entries, shares, predicates, key, fronts)
+    form_of = plan_forms(entries, shares, predicates, key)
     digits = None if entries.digits is None else entries.digits[order[begin]]
     digit_words = 0 if digits is None else 1 + digits.shape[1]
     words = form_of.words(1 + digit_words) + 1 + 4 * form_of.is_long + digit_words + shares.size
@@ -169,7 +162,7 @@ def pack_entries(
     at = write_runs(out, at, form_of.run_count, form_of.first_literal, begin, shares.size)
     at = write_uniform(out, at, form_of.uniform, shares, entries.residual, form_of.first_range, predicates)
     write_columns(out, at, form_of, shares, entries, predicates)
-    return Sections(key, start, shares.size, order[begin], words, form_of.is_front)
+    return Sections(key, start, shares.size, order[begin])
 
 
 def _sorted_groups(entries: Entries) -> tuple[I8, npt.NDArray[np.bool_]]:

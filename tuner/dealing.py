@@ -22,8 +22,8 @@ from pubsub_cluster.tuner.tables import NOT_HERE, Lookup
 
 MATRIX_ITEMS_MAX = 1 << 20
 BLOCK_CLAUSES_MIN, BLOCK_CLAUSES_MAX = 1 << 12, 1 << 16
-SLOT, NEVER, UNDEALT = -1, -2, -3
-"""Instead of a table: the clause hangs off its slot; it cannot hold; nothing is known of it yet."""
+SLOT, NEVER = -1, -2
+"""Instead of a table: the clause hangs off its slot; it cannot hold."""
 
 TABLES_MAX = 1 << 15
 """Numbers of fewer tables have two bytes."""
@@ -99,33 +99,25 @@ def _by_literal(value: npt.NDArray[Any], is_here: npt.NDArray[np.bool_], otherwi
     return found
 
 
-def undealt_clauses(clause_count: int, table_count: int) -> npt.NDArray[Any]:
-    """Return the table of each clause before anything is dealt."""
-    small = np.int16 if table_count < TABLES_MAX else np.int32  # sorted by radix
-    return np.full(clause_count, UNDEALT, small)
-
-
-def deal_clauses(clauses: Callable[[Any], Clauses], table_of: npt.NDArray[Any], prices: Prices) -> None:
-    """Deal the clauses that are not dealt yet, in place.
+def deal_clauses(clauses: Callable[[Any], Clauses], clause_count: int, prices: Prices) -> npt.NDArray[Any]:
+    """Return the table of each clause, `SLOT` or `NEVER`.
 
     Parameters
     ----------
     clauses : callable
         From some clauses, a slice or an array, to their literals, numbered by the layout.
-    table_of : int[n]
-        A table, `SLOT`, `NEVER` or `UNDEALT`.
+    clause_count : int
     prices : Prices
     """
-    is_undealt = table_of == UNDEALT
-    picked = None if is_undealt.all() else np.flatnonzero(is_undealt)
-    clause_count = len(table_of) if picked is None else len(picked)
+    small = np.int16 if len(prices.tables) < TABLES_MAX else np.int32  # sorted by radix
+    table_of = np.empty(clause_count, small)
     size = MATRIX_ITEMS_MAX // prices.row_count
     size = min(max(size, BLOCK_CLAUSES_MIN), BLOCK_CLAUSES_MAX, max(clause_count, 1))
     matrix = np.empty(prices.row_count * size, np.float32)
     for first in range(0, clause_count, size):
         block = slice(first, min(first + size, clause_count))
-        mine = block if picked is None else picked[block]
-        table_of[mine] = assign_block(clauses(mine), prices, matrix)
+        table_of[block] = assign_block(clauses(block), prices, matrix)
+    return table_of
 
 
 def assign_block(clauses: Clauses, prices: Prices, matrix: F4 | None = None) -> I4:

@@ -55,9 +55,7 @@ class _Ranges(NamedTuple):
     passes: F8
 
 
-def choose_fronts(
-    able: Bools, intervals: I8, uniform: I8, size: I8, key: I8, wanted: bool | None = None
-) -> Bools:
+def choose_fronts(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8) -> Bools:
     """Say which sections get a front: of those of one key only the first ones, so that lines can be counted.
 
     A few are not worth what every event does for them.
@@ -70,11 +68,9 @@ def choose_fronts(
         Interval columns, and how many of them might be uniform.
     size, key : int64[s]
         Entries of each section, and the key that leads to it.
-    wanted : bool, optional
-        Whether they are worth it; by default as there are few or many.
     """
     chosen = able & (intervals - uniform >= INTERVALS_MIN) & (intervals <= form.INTERVAL_MASK)
-    is_worth_it = int(size[chosen].sum()) * FEW_IN >= int(size.sum()) if wanted is None else wanted
+    is_worth_it = int(size[chosen].sum()) * FEW_IN >= int(size.sum())
     if not is_worth_it:
         chosen[:] = False
     if not chosen.any():

@@ -32,7 +32,6 @@ from pubsub_cluster.tuner.configuration import (
 from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.dynamic import REDISTRIBUTED, Decision, DynamicClustering
 from pubsub_cluster.tuner.frozen import frozen_configuration
-from pubsub_cluster.tuner.last_layout import LastLayout
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds
 from pubsub_cluster.tuner.predicates import SPREAD_MAX
 from pubsub_cluster.tuner.source import BLOCK_CLAUSES, gather
@@ -105,8 +104,6 @@ class LiveTables:
         What `configure` decided at its last call.
     reason : str
         Why it left the choice to the greedy, at its last call; empty where it did not.
-    last : LastLayout
-        The last layout of these tables, which the next one takes over from unless they are chosen anew.
     choice : Choice or None
         The tables there are.
     """
@@ -118,7 +115,6 @@ class LiveTables:
         self.frozen: tuple[FrozenTable, ...] | None = None
         self.decisions: list[Decision] = []
         self.reason = ""
-        self.last = LastLayout()
         self._dynamic: DynamicClustering | None = None
         self._chosen: list[tuple[int, ...]] | None = None
         self._atoms: _Atoms | None = None  # with the estimates that the clustering goes by
@@ -141,7 +137,7 @@ class LiveTables:
         max_bytes : int, optional
             Bound of what the greedy may choose.
         """
-        self.decisions, self.reason, self.last.moved = [], "", np.zeros(0, np.int64)
+        self.decisions, self.reason = [], ""
         if self.frozen is not None:
             return frozen_configuration(self.frozen, work)
         clause = work.source.catalogue_clauses(slice(None)).astype(np.int64)
@@ -153,7 +149,6 @@ class LiveTables:
         self.reason = self._why_greedy(work, atoms, new_count)
         self._came = None
         if self.reason or self.choice is None:
-            self.last.forget()
             return self._choose(work, atoms, constants, max_bytes)
         if is_first or not self.choice.is_followed:
             return self._stay(work, atoms, new_count)
@@ -179,10 +174,6 @@ class LiveTables:
             self.decisions += decided
             if all(decision.kind == REDISTRIBUTED for decision in decided):
                 break
-        if self.decisions:
-            has_moved = np.zeros(dynamic.clustering.number_count, bool)
-            has_moved[np.concatenate([decision.moved for decision in self.decisions])] = True
-            self.last.moved = clause[has_moved[number[clause]]]
         return _configuration(dynamic.clustering, work)
 
     def _why_greedy(self, work: Work, atoms: _Atoms, new_count: int) -> str:

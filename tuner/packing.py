@@ -15,7 +15,6 @@ from pubsub_cluster.shm import blob as form
 from pubsub_cluster.shm.blob import TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX
 from pubsub_cluster.shm.code_space import F8, I4, I8, U1
 from pubsub_cluster.tuner.access import Ways, slots_of
-from pubsub_cluster.tuner.carry import Carried, among, merge
 from pubsub_cluster.tuner.clusters import (
     CLUSTER_NS,
     ENTRY_NS,
@@ -173,9 +172,7 @@ class TablePacker:
         self._entry_count_max = 0
         self.partition_cost = np.zeros(partition_count)
 
-    def add(
-        self, clauses: Clauses, row: I4, codes: list[int], radix: list[int], carried: Carried | None = None
-    ) -> I4:
+    def add(self, clauses: Clauses, row: I4, codes: list[int], radix: list[int]) -> I4:
         """Pack the next table; return the rows of its entries, repeats included.
 
         Parameters
@@ -185,8 +182,6 @@ class TablePacker:
             Of each clause.
         codes, radix : list of int
             Part codes, and digits of each part.
-        carried : Carried, optional
-            What is not packed anew; then `clauses` are those that are.
         """
         first = first_digits(codes, self._known[0])
         multiplier, is_exact = multipliers(radix, first)
@@ -196,16 +191,13 @@ class TablePacker:
         self._multipliers += multiplier
         keys = table_keys(clauses, codes, multiplier, *self._known)
         key_count = np.bincount(keys.clause, minlength=len(row)) if len(keys.clause) > len(row) else None
-        if carried is not None:
-            keys = keys.pick(among(keys.key, carried.key))
         entries = self._entries(clauses, row, keys, key_count, codes, is_exact)
         probability = keys.probability
         del clauses, row, keys  # the largest arrays are not needed while the blob is written
         target = entries.target
-        sections, chance = pack_beside(entries, probability, self._known[0], True, self.blob, carried)
+        sections = pack_entries(entries, self._known[0], True, self.blob)
+        chance = probability[sections.entry]
         del entries, probability
-        if carried is not None:
-            target = np.concatenate((target, carried.target))
         self._entry_count_max = self.entry_count_max(sections)
         new = np.ones(len(sections.key), bool)
         new[1:] = sections.key[1:] != sections.key[:-1]
@@ -241,11 +233,6 @@ class TablePacker:
             np.array(cost, np.float64),
             np.array(count, np.int64),
         )
-
-    @property
-    def entry_count(self) -> int:
-        """Entries of all tables."""
-        return sum(row[-1] for row in self._rows)
 
     def multipliers(self) -> I8:
         """Return the multipliers of all parts."""
@@ -291,39 +278,6 @@ class TablePacker:
         cost = np.bincount(partition, expected, minlength=count)
         self.partition_cost += cost
         return float(cost.sum())
-
-
-def pack_beside(
-    entries: Entries,
-    probability: F8,
-    predicates: Predicates,
-    is_chained: bool,
-    blob: BlobWriter,
-    carried: Carried | None,
-) -> tuple[Sections, F8]:
-    """Pack entries, beside what stays where there is such; as `pack_entries`.
-
-    Parameters
-    ----------
-    entries : Entries
-    probability : float64[e]
-        That an event has the key of each.
-    predicates, is_chained, blob
-        As of `pack_entries`.
-    carried : Carried or None
-
-    Returns
-    -------
-    sections : Sections
-    probability : float64[s]
-        Of each section's key.
-    """
-    if carried is None:
-        sections = pack_entries(entries, predicates, is_chained, blob)
-        return sections, probability[sections.entry]
-    apart = BlobWriter(4 * len(entries.key) + 1024)
-    fresh = pack_entries(entries, predicates, is_chained, apart, carried.has_fronts)
-    return merge(fresh, probability[fresh.entry], apart.words, carried, blob)
 
 
 def slot_entries(

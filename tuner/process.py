@@ -27,7 +27,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue_store import rows_for
 from pubsub_cluster.shm.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
-from pubsub_cluster.shm.layout import attach_layout, layout_lengths, move_layout
+from pubsub_cluster.shm.layout import layout_lengths, move_layout
 from pubsub_cluster.shm.lifeline import SYSTEM_TURN_US, gently, leave, take_turns, tie_to_parent
 from pubsub_cluster.shm.log_setup import configure_logging
 from pubsub_cluster.shm.memory import give_back_memory, use_one_heap
@@ -85,7 +85,6 @@ class TunerLoop:
         self._imported: Frequencies | None = None
         self._import_error = ""
         self._held = HeldSegments()
-        self._last_segment = ""  # whose layout the next one takes over from
 
     def run(self) -> int:
         """Serve until told to stop."""
@@ -138,8 +137,6 @@ class TunerLoop:
         def free(names: list[str]) -> None:
             for name in names:
                 self._catalogues.drop(name)
-                if name == self._last_segment:
-                    self._live.last.forget()
                 self._held.let_go(name)
             give_back_memory()
 
@@ -207,7 +204,6 @@ class TunerLoop:
                 partition_count=self._setup.partition_count,
                 configuration=self._live.configure,
                 constants=self._constants,
-                last=self._live.last,
             )
             built_s = time.perf_counter()
             cost: list[float] = arrays.partition_cost.tolist()
@@ -220,7 +216,6 @@ class TunerLoop:
                 "constants": constants._asdict(),
                 "constants_measured": self._constants is not None,
                 "tables_chosen_anew": self._live.reason,
-                "taken_over": round(self._live.last.taken_over, 3),
                 **RETIRED_KEYS,
                 "decisions": self._told(catalogue),
                 **self._known_events(),
@@ -244,11 +239,6 @@ class TunerLoop:
         name = segment.name
         segment.close()
         self._held.hold(name)
-        self._last_segment = name
-        try:
-            self._live.last.settle(attach_layout(name))
-        except (OSError, PubSubError):  # then the next one is packed whole
-            log.exception("the layout of generation %d could not be mapped", request.generation)
         built = (request.generation, name, tuple(counts), request.version, cost, summary)
         self._say(wire.Built(*built, *made))
 

@@ -15,7 +15,10 @@ from pubsub_cluster.tuner.greedy import TABLES_MAX
 TABLES_SHOWN_MAX = TABLES_MAX
 """All that there can be: `coordinator.knobs` freezes what is told here."""
 
-RETIRED_KEYS: dict[str, Any] = {"tree_choice": {"is_used": False, "reason": "layouts have no trees"}}
+RETIRED_KEYS: dict[str, Any] = {
+    "tree_choice": {"is_used": False, "reason": "layouts have no trees"},
+    "taken_over": 0.0,
+}
 """Keys of removed features, kept for programs that read ``tune show --json``."""
 
 
