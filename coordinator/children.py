@@ -46,9 +46,7 @@ class Child:
 
     @fault_point("child.spawn")
     def __init__(self, module: str, arguments: list[str], niceness: int, gently: bool = False) -> None:
-        parent = str(os.getpid())
-        start = ["-S", GENTLE_START, str(GENTLE_NICENESS), parent] if gently else ["-m"]
-        command = [sys.executable, *start, module, *arguments, "--parent", parent]
+        command = child_command(module, arguments, gently)
         # In a group of its own: a terminal's Ctrl-C is for the coordinator, which tells its children.
         self._process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, env=child_environment(), process_group=0
@@ -80,6 +78,13 @@ class Child:
         except subprocess.TimeoutExpired:
             self.kill()
         self.reap()
+
+
+def child_command(module: str, arguments: list[str], gently: bool) -> list[str]:
+    """Return the command line of a child; `gently`: its imports run at low priority."""
+    parent = str(os.getpid())
+    start = ["-S", GENTLE_START, str(GENTLE_NICENESS), parent] if gently else ["-m"]
+    return [sys.executable, *start, module, *arguments, "--parent", parent]
 
 
 def put_behind(pid: int, niceness: int) -> None:

@@ -1,6 +1,6 @@
 """The keeper: a process of its own for each long piece of work on what is durable, at low priority.
 
-Started by module name, through `shm.behind`. Its task comes as JSON on standard
+Started by module name, through `shm.gentle_start`. Its task comes as JSON on standard
 input; one line of JSON goes to standard output: what was done, or the error. It reads the change table and
 the catalogue's segment beside the coordinator, which goes on meanwhile, and writes snapshots, compacted
 groups and backups. Killed at any instant it leaves nothing that anybody takes for complete.
@@ -30,7 +30,7 @@ from pubsub_cluster.language.errors import PubSubError, StoreError
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue_packed import pack_catalogue
 from pubsub_cluster.shm.fault_points import fault_point
-from pubsub_cluster.shm.lifeline import leave, tie_to_parent
+from pubsub_cluster.shm.lifeline import BEHIND_NICENESS, give_way, leave, tie_to_parent
 from pubsub_cluster.shm.log_setup import configure_logging
 from pubsub_cluster.shm.packed_file import PART_SUFFIX
 
@@ -129,6 +129,7 @@ def main(do: Callable[[KeeperTask], dict[str, Any]] = do, argv: list[str] | None
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
+    give_way(BEHIND_NICENESS)
     configure_logging("maintenance")
     try:
         answer = do(msgspec.json.decode(sys.stdin.buffer.read(), type=KeeperTask))

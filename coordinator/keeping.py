@@ -11,7 +11,6 @@ import logging
 import os
 import random
 import subprocess
-import sys
 import time
 from collections import deque
 from collections.abc import Callable
@@ -24,7 +23,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.coordinator.backup import exchange
-from pubsub_cluster.coordinator.children import child_environment, put_behind
+from pubsub_cluster.coordinator.children import child_command, child_environment, put_behind
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.engine_language import check_stored
 from pubsub_cluster.coordinator.keeper_task import KeeperTask
@@ -43,7 +42,7 @@ from pubsub_cluster.language.errors import (
     error_from_dict,
 )
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.shm.entry_points import BEHIND_MODULE, KEEPER_MODULE, VERIFIER_MODULE
+from pubsub_cluster.shm.entry_points import KEEPER_MODULE, VERIFIER_MODULE
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.lifeline import BEHIND_NICENESS
 from pubsub_cluster.shm.log_setup import event
@@ -377,7 +376,7 @@ def _spawned(task: KeeperTask, kind: str) -> subprocess.Popen[bytes]:
         file.seek(0)
         module = VERIFIER_MODULE if kind == "verify" else KEEPER_MODULE
         process = subprocess.Popen(
-            [sys.executable, "-m", BEHIND_MODULE, module, "--parent", str(os.getpid())],
+            child_command(module, [], gently=True),
             stdin=file,
             stdout=subprocess.PIPE,
             env=child_environment(),

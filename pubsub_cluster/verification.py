@@ -20,7 +20,8 @@ import orjson
 
 from pubsub_cluster.client.publishing import payload_of
 from pubsub_cluster.coordinator.compaction import groups, live_changes
-from pubsub_cluster.coordinator.keeper import main, table
+from pubsub_cluster.coordinator.keeper import main as run_task
+from pubsub_cluster.coordinator.keeper import table
 from pubsub_cluster.coordinator.keeper_task import KeeperTask
 from pubsub_cluster.language.batch import check_payload
 from pubsub_cluster.language.compile import Compiler
@@ -254,5 +255,10 @@ def _values(expression: Expression) -> Iterator[tuple[str, Any]]:
                 yield name, value
 
 
+def main() -> int:
+    """Carry out the verification task on standard input."""
+    return run_task(verify)
+
+
 if __name__ == "__main__":
-    leave(main(verify))
+    leave(main())

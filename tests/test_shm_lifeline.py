@@ -131,22 +131,6 @@ def test_a_gentle_start_that_fails_says_why_and_ends(tmp_path: Path) -> None:
     assert done.stderr.count("Traceback") == 1
 
 
-def test_a_module_is_behind_others_before_it_imports_anything(tmp_path: Path) -> None:
-    (tmp_path / "tells.py").write_text(
-        "import os, sys; print(os.getpriority(os.PRIO_PROCESS, 0), *sys.argv[1:])"
-    )
-    done = subprocess.run(
-        [sys.executable, "-m", "pubsub_cluster.shm.behind", "tells", "--parent", "7"],
-        env=child_environment()
-        | {"PYTHONPATH": f"{child_environment()['PYTHONPATH']}{os.pathsep}{tmp_path}"},
-        capture_output=True,
-        text=True,
-        timeout=60.0,
-    )
-    nice = max(os.getpriority(os.PRIO_PROCESS, 0), lifeline.BEHIND_NICENESS)
-    assert done.stdout.split() == [str(nice), "--parent", "7"], done.stderr
-
-
 STOPPED_BY = """
 import os, signal, sys
 from pubsub_cluster.shm.lifeline import on_stop
