@@ -2,7 +2,7 @@
 
     python -m pubsub_cluster.benchmarks.freeze W0 100000 20000
 
-Propagation (`benchmarks.engines.propagation`) answers all events, brute force the first ones; the total goes
+Propagation (`algorithms.rr4089`) answers all events, brute force the first ones; the total goes
 into ``workloads/expected.json``, and every later run with the same name, size, seed and events must find it.
 """
 
@@ -11,8 +11,9 @@ from __future__ import annotations
 import json
 import sys
 
+from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
 from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.engines.propagation import Propagation
+from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
 from pubsub_cluster.benchmarks.runner import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 
@@ -25,7 +26,7 @@ def freeze(name: str, subscriptions: int, event_count: int) -> int:
     workload = WORKLOADS[name].make(subscriptions=subscriptions, seed=SEED)
     rules, events = workload.rules(), workload.events(event_count)
     sample = workload.events(SAMPLE_EVENTS, first=SAMPLE_FIRST)
-    sums = Propagation(rules, sample, True).match(events)
+    sums = TwoPhaseBaseline(Propagation(PREFETCHED), rules, sample).match(events)
     checksums.confirm(sums, rules, events, CHECKED)
     counts = checksums.match_counts(sums)
     known = json.loads(FROZEN.read_text()) if FROZEN.exists() else {}

@@ -11,10 +11,11 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from pubsub_cluster.benchmarks.engines.counting import Counting
+from pubsub_cluster.algorithms.rr4089.counting import Counting
+from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
 from pubsub_cluster.benchmarks.engines.libraries import DuckDb, Mokaccino, RuleEngine
 from pubsub_cluster.benchmarks.engines.predicates import Unfit
-from pubsub_cluster.benchmarks.engines.propagation import Propagation
+from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
 from pubsub_cluster.benchmarks.engines.scan import Scan
 from pubsub_cluster.benchmarks.measure import Answer
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
@@ -41,9 +42,11 @@ class Rival(NamedTuple):
 ALL = 1 << 31
 RIVALS: dict[str, Rival] = {
     "scan": Rival(lambda rules, _: Scan(rules), ALL),
-    "counting": Rival(lambda rules, _: Counting(rules), ALL),
-    "propagation": Rival(lambda rules, sample: Propagation(rules, sample, False), ALL),
-    "propagation+prefetch": Rival(lambda rules, sample: Propagation(rules, sample, True), ALL),
+    "counting": Rival(lambda rules, sample: TwoPhaseBaseline(Counting(), rules, sample), ALL),
+    "propagation": Rival(lambda rules, sample: TwoPhaseBaseline(Propagation(), rules, sample), ALL),
+    "propagation+prefetch": Rival(
+        lambda rules, sample: TwoPhaseBaseline(Propagation(PREFETCHED), rules, sample), ALL
+    ),
     "duckdb": Rival(lambda rules, _: DuckDb(rules), 1_000_000),
     "mokaccino": Rival(lambda rules, _: Mokaccino(rules), 100_000),
     "rule-engine": Rival(lambda rules, _: RuleEngine(rules), 1_000),
