@@ -269,7 +269,11 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
     monkeypatch.setattr(process, "build_layout", failing)
     monkeypatch.setattr(loop, "_source", lambda *_: (None, NO_COUNTS))
     before = LiveTables()
-    parts = {"live": before, "events": None, "setup": SimpleNamespace(partition_count=1)}
+    parts = {
+        "live": before,
+        "events": SimpleNamespace(decoded=lambda: None),
+        "setup": SimpleNamespace(partition_count=1),
+    }
     for name, part in parts.items():
         monkeypatch.setattr(loop, f"_{name}", part, raising=False)  # what `TunerSetup` would make
     loop._fold(Fold(3, tuple(NO_COUNTS), 1, "catalogue"))
