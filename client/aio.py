@@ -139,11 +139,6 @@ class AsyncSession(Session):
         if instructions is not NOTHING and instructions.send:
             self._turn_soon()  # sending may swallow the descriptor's news
 
-    def release(self) -> None:
-        """Send what is held."""
-        super().release()
-        self._turn_soon()
-
     def _reopen(self) -> None:
         self._detach()
         super()._reopen()

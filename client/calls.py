@@ -28,7 +28,6 @@ from pubsub_cluster.client.stacks import PARTS_IN_FLIGHT, Ways, publish_list
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.language.paths import client_endpoint, default_data_dir
 from pubsub_cluster.language.protocol import RETAINED_TOLD, Message, Op
-from pubsub_cluster.language.together import REQUESTS_MAX
 
 PENDING_MAX = 512
 """Publications of `publish_soon` without an answer; more would not fit the sockets' queues."""
@@ -265,13 +264,13 @@ class Calls(OperatorCalls, SchemaCalls):
         A column's array must not change before its batch's matches are out: large buffers are not copied. The
         first batch that is refused as a whole raises its error and ends the stream.
 
-        Of a list of batches a fifth of `in_flight` is sent at a time, in one message where they are small;
+        Of a list of batches a fifth of `in_flight` is sent at a time;
         from anything else, which may have to wait for its next batch, each is sent as soon as it is there.
         Batches of a list with the same columns of integers are stacked: published as one, so that listeners
         are told of their events by one batch id (`pubsub_cluster.client.stacks`).
         """
         in_flight = max(1, in_flight)
-        if isinstance(batches, list | tuple) and in_flight >= PARTS_IN_FLIGHT and await self._takes_several():
+        if isinstance(batches, list | tuple) and in_flight >= PARTS_IN_FLIGHT:
             ways = Ways(
                 lambda batch: self._publication(batch, answer, ids, None, None, valid_until),
                 lambda stack: self._stack(stack, answer, ids, valid_until),
@@ -292,11 +291,6 @@ class Calls(OperatorCalls, SchemaCalls):
         async with aclosing(ask_in_order(self._session, senders, in_flight)) as finished:
             async for request in finished:
                 yield _matches(await self._session.wait(request), sent.popleft())
-
-    async def _takes_several(self) -> bool:
-        """Say whether the cluster takes several requests in one message."""
-        requests = (await self._session.hello()).get("requests")
-        return isinstance(requests, int) and requests >= REQUESTS_MAX
 
     async def forget(self, owner: str, durable: str) -> bool:
         """Remove a durable receiver and all that is kept for it; return whether there was one."""

@@ -113,17 +113,11 @@ class Session:
             self._checked_hello = self.connection.hello
         return self.connection.hello
 
-    async def send(
-        self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer] = (), hold: bool = False
-    ) -> Request:
-        """Send a request without waiting for its answer; one to be held goes out with `release`."""
+    async def send(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer] = ()) -> Request:
+        """Send a request without waiting for its answer."""
         await self.hello()
         request, instructions = self.connection.submit(op, fields, buffers, time.monotonic(), self.timeout_s)
-        if hold:
-            for frames in instructions.send:
-                self._transport.hold(frames)
-        else:
-            self._do(instructions)
+        self._do(instructions)
         return request
 
     async def wait(self, request: Request) -> Message:
@@ -145,10 +139,6 @@ class Session:
         """Wait until a request is finished, well or not."""
         await self._pump(lambda: request.finished, request.deadline_s + 1.0)
         return request
-
-    def release(self) -> None:
-        """Send what is held."""
-        self._transport.release()
 
     async def receive(self, timeout_s: float) -> int:
         """Take in what has arrived; wait at most `timeout_s` for something that somebody is told of.

@@ -84,10 +84,7 @@ async def publish_list(
     source = iter(batches)
     try:
         while several := list(islice(source, at_once)):
-            try:
-                await _send(session, several, ways, waiting)
-            finally:
-                session.release()
+            await _send(session, several, ways, waiting)
             unanswered += len(several)
             while unanswered > in_flight - at_once:
                 unanswered -= len(waiting[0].batches)
@@ -115,7 +112,7 @@ async def _send(session: Session, batches: Sequence[Batch], ways: Ways, waiting:
             continue
         for batch in stack:
             publication = await ways.alone(batch)
-            request = await session.send(Op.PUBLISH, publication.fields, publication.buffers, hold=True)
+            request = await session.send(Op.PUBLISH, publication.fields, publication.buffers)
             waiting.append(Sent(request, publication, [batch], []))
 
 
