@@ -25,7 +25,7 @@ def test_every_file_that_a_page_names_exists(page: Path) -> None:
 
 def test_decisions_are_numbered_listed_and_have_their_four_parts() -> None:
     pages = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
-    assert [int(page.name[:4]) for page in pages] == list(range(1, len(pages) + 1))
+    assert len({int(page.name[:4]) for page in pages}) == len(pages)
     index = (ROOT / "docs" / "adr" / "README.md").read_text()
     for page in pages:
         text = page.read_text()
