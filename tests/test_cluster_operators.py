@@ -34,7 +34,7 @@ def client(cluster: Cluster) -> Iterator[Client]:
 def test_events_that_match_nobody_are_told(client: Client) -> None:
     client.subscribe("x = 1", id="unmatched-one")
     with client.listen_unmatched(timeout_s=60.0) as unmatched:
-        client.publish([{"x": 1}, {"x": 2}, {"x": 10**30}, {"y": "tea"}], batch_id="b1")
+        client.publish([{"x": 1}, {"x": 2}, {"x": float("nan")}, {"y": "tea"}], batch_id="b1")
         client.publish([{"x": 1}], answer="none")
         client.publish({"x": [1, 5]}, batch_id="b2")
         found = [next(unmatched) for _ in range(3)]
