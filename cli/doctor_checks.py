@@ -181,10 +181,10 @@ def check_kernel_cache() -> Finding:
     from pubsub_cluster.workers.kernel_store import CACHE_VARIABLE, KernelStore, cache_roots
 
     store = KernelStore(cache_roots())
-    seen = [f"{folder} cannot be used" for folder in store.ignored]
-    seen += [str(folder) if folder == store.writable else f"{folder} (read-only)" for folder in store.folders]
+    seen = [str(folder) if folder == store.writable else f"{folder} (read-only)" for folder in store.folders]
     if store.folders and store.folders[0].parent == cache_roots()[0]:
         return Finding("kernel cache", OK, "; ".join(seen), required=False)
+    seen += [f"{folder} cannot be used" for folder in store.ignored]
     remedy = f"Set {CACHE_VARIABLE} to a folder that only you or root can write to."
     return Finding("kernel cache", WARNING, "; ".join(seen), remedy, required=False)
 
