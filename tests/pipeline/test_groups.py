@@ -15,6 +15,8 @@ from owned_catalogue import owned_catalogue
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.errors import CallerError, ClusterError, LimitError
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.tuner.groups import GroupOptions, catalogue_interests, form_groups
 
@@ -107,6 +109,7 @@ def test_the_command_writes_groups_and_tells_what_it_left_out(spark: SparkSessio
     assert sorted((row["group"], row["owner"]) for row in members) == [(0, "ann"), (1, "ann"), (1, "bob")]
     kept = json.loads((output / "groups.json").read_text())
     assert kept["of_cell"] == body["of_cell"] and kept["attributes"] == ["n", "kind"]
+    check_output(output, output_kinds.GROUPS, [events])  # a second run may replace it
 
 
 def test_what_a_worker_raised_is_told() -> None:
