@@ -31,7 +31,8 @@ def of_rows(offsets: Any, rows: Any) -> I8:
     """Return the checksums where event i matched ``rows[offsets[i]:offsets[i + 1]]``."""
     sums = np.zeros(len(rows) + 1, np.int64)
     np.cumsum(mark(rows.astype(np.int64)), out=sums[1:])
-    return np.diff(sums[offsets])
+    at_offsets: I8 = sums[offsets]
+    return np.diff(at_offsets)
 
 
 def of_pairs(events: Any, rows: Any, event_count: int) -> I8:

@@ -60,9 +60,9 @@ def measure(engines: Sequence[str], subscriptions: int, rounds: int) -> list[Fig
         for engine in engines:
             cluster = running.enter_context(Cluster(engine=engine, start_timeout_s=START_S))
             client = running.enter_context(cluster.client(timeout_s=ANSWER_S))
-            for answer in client.subscribe_many(expressions(rules, 0, rules.size)):
-                if isinstance(answer, Exception):
-                    raise answer
+            for result in client.subscribe_many(expressions(rules, 0, rules.size)):
+                if isinstance(result, Exception):
+                    raise result
             if engine == LAYOUT_ENGINE:
                 settle(client, batches)
             runs[engine] = ClusterRun(client, batches * (1 if engine in SLOW else REPEATS))

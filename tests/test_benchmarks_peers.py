@@ -14,6 +14,7 @@ from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.peers import report, rules, workloads
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Samples, Settings, check
+from pubsub_cluster.benchmarks.peers.driver import batches_of
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, QUAMINA, RULER, System, configure
@@ -70,6 +71,11 @@ def test_engine_and_cluster_are_measured() -> None:
 def test_a_system_that_drops_a_condition_is_caught() -> None:
     with pytest.raises(WrongAnswer):
         compare(configure(ENGINE, "NESTED")._replace(spell=lambda rule: rules.expression(rule[:1])))
+
+
+@pytest.mark.parametrize(("size", "counts"), [(10, [1_000, 100]), (10_000, [399, 399, 302])])
+def test_batches_fit_the_default_limit(size: int, counts: list[int]) -> None:
+    assert [len(batch.splitlines()) for batch in batches_of([b"x" * size] * 1_100)] == counts
 
 
 def test_a_driver_that_ends_is_reported() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ from pubsub_cluster import Cluster, Engine
 from pubsub_cluster.shm.memory import give_back_memory
 
 BATCH = 1_000
+BATCH_BYTES = 4_000_000  # the default limit of 4 MiB also covers the line offsets
 TIMEOUT_S = 600.0
 
 
@@ -21,6 +22,17 @@ def _rules() -> Iterator[dict[str, str]]:
         for line in lines:
             rule_id, _, expression = line.rstrip().partition(" ")
             yield {"id": rule_id, "expr": expression}
+
+
+def batches_of(events: list[bytes]) -> Iterator[bytes]:
+    """Yield NDJSON batches of `BATCH` events, or fewer where the default size limit requires it."""
+    first = size = 0
+    for at, event in enumerate(events):
+        if at - first == BATCH or size + len(event) > BATCH_BYTES:
+            yield b"\n".join(events[first:at])
+            first, size = at, 0
+        size += len(event) + 1
+    yield b"\n".join(events[first:])
 
 
 class EngineDriver:
@@ -34,11 +46,11 @@ class EngineDriver:
 
     def new(self) -> None:
         self._matcher: Any = Engine()
-        self._match = self._matcher.match
+        self._match: Callable[[bytes], list[str]] = self._matcher.match
 
     def read(self) -> None:
-        self._events = events = Path("events").read_bytes().split(b"\n")
-        self._batches = [b"\n".join(events[first : first + BATCH]) for first in range(0, len(events), BATCH)]
+        self._events = Path("events").read_bytes().split(b"\n")
+        self._batches = list(batches_of(self._events))
 
     def load(self) -> int:
         results = self._matcher.subscribe_many(_rules())
