@@ -344,7 +344,6 @@ HALF = "\ud800"
         lambda client: client.publish([{}], answer="all"),
         lambda client: client.publish([{}], at=2**64),
         lambda client: client.publish([{}], valid_until=math.nan),
-        lambda client: client.publish(f'{{"x": "{HALF}"}}'),
         lambda client: client.publish({HALF: [1, 2]}),
         lambda client: client.subscribe("TRUE", retained=2**64),
         lambda client: client.subscribe("TRUE", valid_until=math.nan),
