@@ -150,7 +150,7 @@ class TunerLoop:
         self._catalogues = Catalogues()
         self._slab = SlabReader.attach(setup.slab_segment)
         self._owner = Owner(setup.cluster_id, setup.owner_pid, setup.owner_start_ticks)
-        self._events = PayloadSample(self._schema, self._limits)
+        self._events: PayloadSample = PayloadSample(self._schema, self._limits)
         self._live, self._live_over = LiveTables(), ""
         self._say(wire.TunerReady())
 

@@ -190,7 +190,7 @@ class Engine:
                 )
         with self._lock:
             rows = self._matcher.match_document(format, document, self._clock.at(at))
-            ids: list[str] = self._table.ids.take(rows).tolist()
+            ids: list[str] = self._table.ids[rows].tolist()
             return ids
 
     def publish(self, batch: Any, *, at: int | None = None, ids: bool = False) -> Matches:
@@ -274,7 +274,8 @@ class Engine:
     def __iter__(self) -> Iterator[str]:
         """Iterate over the ids as of this call, oldest first."""
         with self._lock:
-            return iter(self._table.ids[self._table.live_rows()].tolist())
+            ids: list[str] = self._table.ids[self._table.live_rows()].tolist()
+        return iter(ids)
 
     def subscriptions(self) -> Iterator[Listed]:
         """Iterate over (id, handle, expression) as of this call, oldest first."""

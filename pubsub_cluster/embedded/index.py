@@ -18,9 +18,6 @@ from pubsub_cluster.workers.visible import Visibility
 
 log = logging.getLogger("pubsub_cluster.engine")
 
-TIMING_INTERVAL = 29
-"""Single events per timed one: reading the CPU clock is a system call."""
-
 
 class Index:
     """Does the work of a cluster's worker and tuner, in turn. Not thread-safe.
@@ -36,8 +33,17 @@ class Index:
         self._table = table
         self._sample = sample
         self._policy = RebuildPolicy()
-        self._document_count = 0
         self._open_catalogue()
+
+    def _open_catalogue(self) -> None:
+        table = self._table
+        self._matcher = MatchEngine(table.reader, table.schema, table.limits)
+        self._single = self._matcher.single_event_matcher(EMPTY_GENERATION)
+        self._visibility = Visibility(table.reader)
+        self._attached, self._is_new = EMPTY_GENERATION, True
+        self._removed_count = table.registry.removed_count
+        self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
+        self._reader = table.reader
 
     def rebuild(self, partition_count: int = 1) -> None:
         """Index all subscriptions."""
@@ -61,7 +67,7 @@ class Index:
 
     def match(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload; raises `LimitError` for too many matches."""
-        self._rebuild_if_due()
+        self._refresh()
         try:
             return self._match(payload, now_us)
         except LimitError:
@@ -72,28 +78,29 @@ class Index:
 
     def match_document(self, format: str, document: bytes, now_us: int) -> I8:
         """Match one event; raises `EventError` or `LimitError`. The rows are valid until the next call."""
-        self._rebuild_if_due()
-        registry, single = self._table.registry, self._single
-        counts = registry.catalogue.counts()
-        self._document_count += 1
-        if is_timed := self._document_count % TIMING_INTERVAL == 0:
-            started_s, single.delta_ns = time.thread_time(), 0
-        event = self._matcher.read_one(document, format, counts)
+        table = self._table
+        if self._version != table.registry.version or self._reader is not table.reader:
+            self._refresh()
+        event = self._matcher.read_one(document, format, self._counts)
         try:
-            rows = single.match(event, counts, registry.version, now_us)
+            return self._single.match(event, self._counts, self._version, now_us)
         except LimitError:
-            if self._removed_count == registry.removed_count:
+            if self._removed_count == table.registry.removed_count:
                 raise
-            self.rebuild()  # as in `match`
-            return self.match_document(format, document, now_us)
-        if is_timed:
-            total_s = time.thread_time() - started_s
-            self._policy.measured(1, total_s, min(single.delta_ns / 1e9, total_s), TIMING_INTERVAL)
+        self.rebuild()  # as in `match`
+        return self.match_document(format, document, now_us)
+
+    def match_document_timed(self, format: str, document: bytes, now_us: int, calls: int) -> I8:
+        """As `match_document`, and report the time to the policy as that of so many calls."""
+        self._refresh()
+        started_s, self._single.delta_ns = time.thread_time(), 0
+        rows = self.match_document(format, document, now_us)
+        total_s = time.thread_time() - started_s
+        self._policy.measured(1, total_s, min(self._single.delta_ns / 1e9, total_s), calls)
         return rows
 
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
-        started_s, registry = time.thread_time(), self._table.registry
-        counts, version = registry.catalogue.counts(), registry.version
+        started_s, counts, version = time.thread_time(), self._counts, self._version
         events = self._matcher.read(payload.header, payload.buffers, counts)
         found = self._matcher.match_batch(events, self._attached, counts, version=version)
         offsets, rows, delta_us = self._visibility.keep(found, counts, version, now_us, events.refused)
@@ -101,7 +108,8 @@ class Index:
         self._policy.measured(events.event_count, total_s, min(delta_us / 1e6, total_s))
         return MatchedRows(offsets, rows, events.refused)
 
-    def _rebuild_if_due(self) -> None:
+    def _refresh(self) -> None:
+        """Follow the changes of the table, and rebuild if that is due."""
         table = self._table
         if (
             self._is_new
@@ -112,12 +120,6 @@ class Index:
                 self.rebuild()
             except (PubSubError, MemoryError) as error:
                 log.warning("the index was not rebuilt, so matching may be slow: %r", error)
-
-    def _open_catalogue(self) -> None:
-        table = self._table
-        self._matcher = MatchEngine(table.reader, table.schema, table.limits)
-        self._single = self._matcher.single_event_matcher(EMPTY_GENERATION)
-        self._visibility = Visibility(table.reader)
-        self._attached, self._is_new = EMPTY_GENERATION, True
-        self._removed_count = table.registry.removed_count
-        self._reader = table.reader
+                if self._reader is not table.reader:
+                    raise
+        self._counts, self._version = table.registry.catalogue.counts(), table.registry.version

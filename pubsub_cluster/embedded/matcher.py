@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 INTERPRETED_S_MAX = 0.25
 """CPU time in the interpreter after which the kernels are worth loading."""
-SAMPLE_INTERVAL = 31
-"""Calls per sampled call, once there are enough events; a prime, to stay out of step with the caller."""
+SAMPLE_INTERVAL = 61
+"""Calls per sampled and timed call, once there are enough events; prime, to avoid periodic patterns."""
 
 
 def keeps_interpreting(spent_s: float) -> bool:
@@ -69,9 +69,12 @@ class Matcher:
     def match_document(self, format: str, document: bytes, now_us: int) -> I4 | I8:
         """Match one event; raises `EventError` if it is refused. The rows are valid until the next call."""
         if self._index is not None and len(document) <= self._document_bytes_max:
+            if self._calls_to_skip:
+                self._calls_to_skip -= 1
+                return self._index.match_document(format, document, now_us)
             if self._is_sample_due():
                 self._sample.add_document(format, document)
-            return self._index.match_document(format, document, now_us)
+            return self._index.match_document_timed(format, document, now_us, self._calls_to_skip + 1)
         payload = payload_from_documents(format, [document])
         check_payload(payload.header, payload.buffers, self._table.limits)
         _, rows, refused = self.match_batch(payload, now_us)
