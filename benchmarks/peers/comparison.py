@@ -24,6 +24,7 @@ CHANGES = 100
 CHECKED = 30
 SINGLES, CLUSTER_SINGLES = 2_000, 200
 FIRST_EVENTS = 1_000
+JVM_WARM_UP_FACTOR = 4  # its compiler is still at work when the other systems are warm
 ORJSON = "orjson.loads"
 Samples = dict[tuple[str, str], list[float]]
 """By system and quantity, one value per round or per load."""
@@ -65,7 +66,8 @@ class Comparison:
             loaded = [self._start(system, warm_events, cleanup) for system in systems]
             contenders = [one for one in loaded if one is not None]
             for one in contenders:
-                one.warm_up(warm_events, self._settings.warm_up_s)
+                factor = JVM_WARM_UP_FACTOR if one.system.name.startswith(RULER) else 1
+                one.warm_up(warm_events, factor * self._settings.warm_up_s)
             for command in self._round_size:
                 sys.stderr.write(f"  timing {command}\n")
                 self._round(command, contenders)  # not counted: the first use of a path compiles it

@@ -14,7 +14,7 @@ RULER_VARIANTS = tuple(
     f"{RULER}:{options}"
     for options in ("default", "reuse", "unstructured", "reuse+unstructured", "flat", "reuse+flat")
 )
-RULER_BEST = {"SERVICE": "reuse+unstructured"}
+RULER_BEST = {"SERVICE": "reuse+unstructured", "WEBHOOKS-WIDE": "default"}
 """The variant that matches fastest, where it is not ``unstructured``; ``--survey`` compares them."""
 SELECTIVE_KEY = {"SERVICE": "service", "WEBHOOKS": "repository", "WEBHOOKS-WIDE": "repository"}
 """Both peers test fields in name order, and are far faster when the selective one sorts first."""
