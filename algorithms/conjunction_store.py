@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
+from pubsub_cluster.language.arrays import I4, I8
 
 NOBODY = -1
 """Owner of a number that is free."""

@@ -18,9 +18,9 @@ from typing import NamedTuple, Protocol, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.dimensions import F8, Dimensions, reason_against
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.dimensions import Dimensions, reason_against
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
@@ -30,7 +30,6 @@ ABSENT = math.nan
 """No value: no predicate holds there. (``!=`` of IEEE numbers would.)"""
 CONJUNCTIONS_MAX = 256
 """Of one subscription."""
-I4 = npt.NDArray[np.int32]
 
 
 class Comparison(enum.IntEnum):

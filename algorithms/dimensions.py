@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.normalise import normalise
@@ -26,7 +26,6 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKin
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.language.schema import Schema
 
-F8 = npt.NDArray[np.float64]
 UNNAMED = -1.0
 """A text that no subscription names."""
 

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.registry import MATCHERS, make_matcher
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.batch import payload_from_dicts
 from pubsub_cluster.language.denormalise import expression_of
 from pubsub_cluster.language.expression import Expression
@@ -21,7 +22,6 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.text_form import parse_text
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I8
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.engine import MatchEngine, MatchResult
 from pubsub_cluster.workers.kernels._jit import compile_together

@@ -11,14 +11,13 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, NoReturn, Protocol, TypeAlias
 
 import numpy as np
-import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.raw_batch import RawBatch
 from pubsub_cluster.language.schema import Schema
 
-I8 = npt.NDArray[np.int64]
 Catalogue: TypeAlias = Sequence[tuple[int, Expression]]
 """Handles, from 0 on and each once, and expressions."""
 

@@ -12,10 +12,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS, forget, intern, known_until, satisfied_by
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 ARENA_LEAST = 64
 

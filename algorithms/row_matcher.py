@@ -7,16 +7,10 @@ from collections.abc import Mapping
 
 import numpy as np
 
-from pubsub_cluster.algorithms.dimensions import F8, Dimensions
-from pubsub_cluster.algorithms.interface import (
-    I8,
-    Catalogue,
-    Matches,
-    by_event,
-    refuse_expression,
-    refuse_handle,
-)
+from pubsub_cluster.algorithms.dimensions import Dimensions
+from pubsub_cluster.algorithms.interface import Catalogue, Matches, by_event, refuse_expression, refuse_handle
 from pubsub_cluster.algorithms.naive import holding
+from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.naive import Test, compile_expression

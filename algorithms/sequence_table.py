@@ -5,13 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.sequence_kernels import add_all, enter_all
+from pubsub_cluster.language.arrays import I4, I8, U8
 
-U8 = npt.NDArray[np.uint64]
 SLOTS_LEAST = 16
 
 

@@ -10,7 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules, matching
+from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
+from pubsub_cluster.language.arrays import I8
 
 COUNT_BITS = 24
 MULTIPLIER = 0x2545F4914F6CDD1D

@@ -29,9 +29,9 @@ from pubsub_cluster.coordinator.delivery.distribution import Members, Rule, deci
 from pubsub_cluster.coordinator.delivery.measure import measure_costs
 from pubsub_cluster.coordinator.delivery.membership import EVERYBODY, UNICAST
 from pubsub_cluster.coordinator.delivery.told import Told
+from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue_bulk import RowColumns
-from pubsub_cluster.shm.code_space import I4, I8, expand_slices
 from pubsub_cluster.tuner.group_builder import BuiltGroups, build_groups
 from pubsub_cluster.tuner.groups import GroupOptions
 from pubsub_cluster.tuner.statistics import SAMPLE_EVENTS_MAX

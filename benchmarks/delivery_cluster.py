@@ -19,8 +19,8 @@ from pubsub_cluster.benchmarks.cluster_level import expressions
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.shm.code_space import I8
 from pubsub_cluster.tuner.statistics import SAMPLE_EVENTS_MAX
 
 PROCESSES = 2

@@ -35,7 +35,8 @@ from pubsub_cluster.benchmarks.workloads.drift import (
     PREDICATES,
     Drift,
 )
-from pubsub_cluster.benchmarks.workloads.rules import I8, Events
+from pubsub_cluster.benchmarks.workloads.rules import Events
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.builder import build_layout

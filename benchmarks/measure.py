@@ -13,14 +13,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-import numpy as np
-import numpy.typing as npt
-
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.record import range_of
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.shm.memory import give_back_memory
 
-I8 = npt.NDArray[np.int64]
 Answer = Callable[[], I8]
 """Returns a pass's checksum for each event. Deferred, so that computing it is not timed."""
 _STATUS, _CLEAR_REFS = Path("/proc/self/status"), Path("/proc/self/clear_refs")

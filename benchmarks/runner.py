@@ -24,7 +24,8 @@ from pubsub_cluster.benchmarks.levels import KernelRun, Loaded, PayloadRun, load
 from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved, ratio
 from pubsub_cluster.benchmarks.rivals import RIVALS, RivalRun, make_rival
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import I8, Events, Rules
+from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
+from pubsub_cluster.language.arrays import I8
 
 BATCH = 1_000
 SAMPLE_FIRST = 1 << 30  # the tuner's events are others than the timed ones

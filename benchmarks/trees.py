@@ -30,8 +30,9 @@ from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.runner import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
 from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.benchmarks.workloads.htree import HTree
-from pubsub_cluster.benchmarks.workloads.rules import I4, MISSING, TOP, Events, Rules
+from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.tuner.constants import CostConstants
 from pubsub_cluster.workers.measure import measure_steps
 

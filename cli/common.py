@@ -223,6 +223,30 @@ def at_the_cluster(what: str) -> Iterator[None]:
         raise
 
 
+def parse_expression(text: str) -> Any:
+    """Return an expression given on the command line: JSON when it begins with a brace, else text form.
+
+    Raises
+    ------
+    ExpressionError
+        It begins with a brace and is not JSON.
+    """
+    import msgspec
+
+    from pubsub_cluster.language.errors import ExpressionError
+
+    if not text.lstrip().startswith("{"):
+        return text
+    try:
+        return msgspec.json.decode(text)
+    except msgspec.DecodeError as error:
+        raise ExpressionError(
+            f"the expression begins with a brace but is not JSON: {error}",
+            seen=text,
+            remedy='Correct it, or use the text form: price > 100 AND symbol = "ABC"',
+        ) from None
+
+
 def emit_json(value: Any) -> None:
     """Print one JSON document on one line."""
     import orjson

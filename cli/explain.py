@@ -101,7 +101,7 @@ def _names_cluster() -> bool:
 
 def _is_expression(text: str) -> bool:
     """Say whether a RULE can be no id: it reads as an expression, or looks like a mistyped one."""
-    from pubsub_cluster.cli.subscriptions import parse_expression
+    from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.errors import PubSubError
     from pubsub_cluster.language.json_form import expression_from_any
 
@@ -183,7 +183,7 @@ def read_event(form: EventForm, source: str, line: int | None, member: str | Non
 def _explain_one(
     rule: str, source: Source | None, values: Values, full: bool, as_json: bool
 ) -> dict[str, Any]:
-    from pubsub_cluster.cli.subscriptions import parse_expression
+    from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.explain import CHILDREN_SHOWN_MAX, explain, tree_lines
     from pubsub_cluster.language.json_form import expression_from_any
     from pubsub_cluster.language.schema import EMPTY_SCHEMA

@@ -6,7 +6,15 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.common import (
+    EXIT_ERROR,
+    cluster_options,
+    emit_json,
+    error_text,
+    json_option,
+    note,
+    parse_expression,
+)
 from pubsub_cluster.cli.lines import read_lines
 from pubsub_cluster.cli.render import counted, printable
 from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError
@@ -17,30 +25,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pubsub_cluster.client import Client, Subscription
-
-
-def parse_expression(text: str) -> Any:
-    """Return an expression given on the command line: JSON when it begins with a brace, else text form.
-
-    Raises
-    ------
-    ExpressionError
-        It begins with a brace and is not JSON.
-    """
-    import msgspec
-
-    from pubsub_cluster.language.errors import ExpressionError
-
-    if not text.lstrip().startswith("{"):
-        return text
-    try:
-        return msgspec.json.decode(text)
-    except msgspec.DecodeError as error:
-        raise ExpressionError(
-            f"the expression begins with a brace but is not JSON: {error}",
-            seen=text,
-            remedy='Correct it, or use the text form: price > 100 AND symbol = "ABC"',
-        ) from None
 
 
 @click.command()

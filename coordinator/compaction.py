@@ -20,6 +20,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.coordinator.store_format import INSERT_GROUP
+from pubsub_cluster.language.arrays import I8, U8
 from pubsub_cluster.shm.change_groups import (
     GROUP_CHANGES,
     UNSUBSCRIBE,
@@ -27,7 +28,6 @@ from pubsub_cluster.shm.change_groups import (
     decode_changes,
     encode_changes,
 )
-from pubsub_cluster.shm.code_space import I8, U8
 from pubsub_cluster.shm.fault_points import fault_point
 
 DEAD_SHARE_LEAST = 0.2

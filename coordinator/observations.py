@@ -11,11 +11,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8
 from pubsub_cluster.workers.messages import AttributeLookup, Observed
 
-F8 = npt.NDArray[np.float64]
 KINDS = 3
 """Probes, places (clusters found), candidates."""
 

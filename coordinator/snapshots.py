@@ -16,12 +16,13 @@ from typing import Any, NamedTuple
 import msgspec
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError, StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema_rules import is_extension
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue
-from pubsub_cluster.shm.catalogue_store import I8, CatalogueColumns
+from pubsub_cluster.shm.catalogue_store import CatalogueColumns
 from pubsub_cluster.shm.column_plan import layout_version
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened

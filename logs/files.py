@@ -13,6 +13,7 @@ import gzip
 import io
 import sys
 import zipfile
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from operator import mul
@@ -22,7 +23,10 @@ from typing import Any, BinaryIO, NamedTuple, cast
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.errors import EventError, PubSubError
 from pubsub_cluster.language.payload import DECODE_ERRORS
-from pubsub_cluster.sigma_rules.documents import UNREADABLE
+
+UNREADABLE = (OSError, EOFError, zlib.error, zipfile.BadZipFile, NotImplementedError, RuntimeError)
+"""What reading a packed file raises: it is torn or damaged, packed in an unknown way (`NotImplementedError`),
+or has a password (`RuntimeError`)."""
 
 BLOCK_SIZE_BYTES = 1 << 20
 LINE_SIZE_BYTES_MAX = 16 << 20

@@ -18,6 +18,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from pubsub_cluster.language.arrays import I8, U1, U8
 from pubsub_cluster.language.errors import DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Schema
@@ -31,7 +32,7 @@ from pubsub_cluster.language.subscription import (
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue, pack_catalogue
-from pubsub_cluster.shm.catalogue_store import I8, U1, U8, CatalogueColumns
+from pubsub_cluster.shm.catalogue_store import CatalogueColumns
 from pubsub_cluster.shm.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
 from pubsub_cluster.shm.packed_file import PackedWriter, opened
 

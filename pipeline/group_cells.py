@@ -14,9 +14,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from pubsub_cluster.language.arrays import F8, I4, I8, U8
 from pubsub_cluster.language.batch import RawBatch, decode_payload, payload_from_columns
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.shm.code_space import F8, I4, I8, U8
 from pubsub_cluster.shm.layout_folder import map_part, open_folder
 from pubsub_cluster.tuner.grid import Grid
 from pubsub_cluster.tuner.groups import CellTotals, Interests, cell_totals, pack_bits

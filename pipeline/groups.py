@@ -25,6 +25,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
+from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.errors import CallerError, LimitError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.group_cells import (
@@ -42,7 +43,6 @@ from pubsub_cluster.pipeline.group_cells import (
     totals_of,
 )
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
-from pubsub_cluster.shm.code_space import F8, I8
 from pubsub_cluster.shm.layout_folder import LayoutGeneration, open_folder
 from pubsub_cluster.tuner.grid import CELLS_PER_ATTRIBUTE_DEFAULT, Grid, Spacing, grid_of_sample
 from pubsub_cluster.tuner.group_forming import Formed, form, group_members

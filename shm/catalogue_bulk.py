@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, U1, U8
 from pubsub_cluster.language.predicate import Predicate
-from pubsub_cluster.shm.catalogue_store import I4, I8, U1, U8
 
 
 class RowColumns(NamedTuple):

@@ -12,21 +12,13 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8, U1, expand_slices
 from pubsub_cluster.language.limits import INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.shm.catalogue_codec import FLAG_HAS_HI, FLAG_HAS_LO
 from pubsub_cluster.shm.catalogue_draft import Draft, NumberedRows
 from pubsub_cluster.shm.catalogue_rows import blocks_of, clause_ranges, id_ranges, literal_ranges, live_rows
-from pubsub_cluster.shm.catalogue_store import (
-    I4,
-    I8,
-    NO_COUNTS,
-    U1,
-    CatalogueColumns,
-    CatalogueCounts,
-    CatalogueStore,
-)
-from pubsub_cluster.shm.code_space import expand_slices
+from pubsub_cluster.shm.catalogue_store import NO_COUNTS, CatalogueColumns, CatalogueCounts, CatalogueStore
 
 GONE = -1
 

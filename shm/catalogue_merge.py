@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import U8
 from pubsub_cluster.shm.catalogue_copy import read_rows, renumbered
 from pubsub_cluster.shm.catalogue_draft import Draft, NumberedRows, Slices
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue, known_items
 from pubsub_cluster.shm.catalogue_reader import CatalogueReader
 from pubsub_cluster.shm.catalogue_rows import blocks_of
-from pubsub_cluster.shm.catalogue_store import U8, CatalogueCounts
+from pubsub_cluster.shm.catalogue_store import CatalogueCounts
 from pubsub_cluster.shm.catalogue_writer import CatalogueWriter
 
 

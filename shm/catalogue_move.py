@@ -13,10 +13,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.catalogue_copy import GONE, Renumbered, read_rows, renumbered
 from pubsub_cluster.shm.catalogue_draft import Draft, Slices
 from pubsub_cluster.shm.catalogue_reader import CatalogueReader
-from pubsub_cluster.shm.catalogue_store import I4, I8, CatalogueCounts, CatalogueStore
+from pubsub_cluster.shm.catalogue_store import CatalogueCounts, CatalogueStore
 from pubsub_cluster.shm.catalogue_writer import CatalogueWriter
 
 SLICE_PREDICATES = 8_192  # about 2 ms

@@ -11,11 +11,11 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.language.predicate import Predicate, ValueKind
 from pubsub_cluster.shm.catalogue_codec import FLAG_HAS_HI, FLAG_HAS_LO, decode_predicate
 from pubsub_cluster.shm.catalogue_rows import clause_ranges, id_ranges, is_removed, literal_ranges
-from pubsub_cluster.shm.catalogue_store import I4, I8, CatalogueColumns, CatalogueCounts
-from pubsub_cluster.shm.code_space import expand_slices
+from pubsub_cluster.shm.catalogue_store import CatalogueColumns, CatalogueCounts
 
 Arrays: TypeAlias = dict[str, npt.NDArray[Any]]
 

@@ -12,19 +12,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue_codec import decode_predicate
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue_rows import id_ranges
-from pubsub_cluster.shm.catalogue_store import (
-    FAMILY,
-    I4,
-    I8,
-    U1,
-    CatalogueColumns,
-    CatalogueCounts,
-    view_columns,
-)
+from pubsub_cluster.shm.catalogue_store import FAMILY, CatalogueColumns, CatalogueCounts, view_columns
 from pubsub_cluster.shm.catalogue_writer import CatalogueWriter
 from pubsub_cluster.shm.family import FamilySegment
 

@@ -12,7 +12,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.shm.catalogue_store import I4, I8, U8, CatalogueColumns
+from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.shm.catalogue_store import CatalogueColumns
 
 BLOCK_ROWS = 1 << 17
 HANDLE_BITS = 44  # with events_per_batch_max = 2**20 at most this leaves room in 64 bits for 2**44 handles

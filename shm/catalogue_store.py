@@ -7,11 +7,11 @@ size from what has been appended. Pools (all but the rows) are sized generously,
 from __future__ import annotations
 
 from operator import gt
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1, U4, U8
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.shm.column_plan import length_in
 from pubsub_cluster.shm.columns import FAMILIES
@@ -26,14 +26,6 @@ ROWS_PER_SUBSCRIPTION = 2  # dead rows stay until they are a third of all, and w
 ROWS_AHEAD = 4096  # rows beyond those of subscriptions: for changes on their way
 # A literal, 2 * predicate + negated, and a clause are an int32; where ids and literals start is a uint32.
 ITEMS_MAX = {"predicates": 1 << 30, "clauses": (1 << 31) - 1, "id_bytes": (1 << 32) - 1, "literals": 1 << 31}
-
-I1: TypeAlias = npt.NDArray[np.int8]
-I4: TypeAlias = npt.NDArray[np.int32]
-I8: TypeAlias = npt.NDArray[np.int64]
-U1: TypeAlias = npt.NDArray[np.uint8]
-U4: TypeAlias = npt.NDArray[np.uint32]
-U8: TypeAlias = npt.NDArray[np.uint64]
-F8: TypeAlias = npt.NDArray[np.float64]
 
 
 class CatalogueCounts(NamedTuple):

@@ -17,19 +17,12 @@ from __future__ import annotations
 
 import itertools
 from bisect import bisect_left
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1, U8, expand_slices
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
-
-I1: TypeAlias = npt.NDArray[np.int8]
-I4: TypeAlias = npt.NDArray[np.int32]
-I8: TypeAlias = npt.NDArray[np.int64]
-U1: TypeAlias = npt.NDArray[np.uint8]
-U8: TypeAlias = npt.NDArray[np.uint64]
-F8: TypeAlias = npt.NDArray[np.float64]
 
 MISSING_LABEL = 0
 FALSE_LABEL = 1
@@ -279,19 +272,6 @@ def _collect_points(p: PredicateColumns) -> _Points:
         )
     )
     return _Points(*(np.concatenate(column) for column in zip(*parts, strict=True)))
-
-
-def expand_slices(start: npt.NDArray[Any], count: npt.NDArray[Any]) -> I8:
-    """Return the concatenation of the ranges ``start[i] .. start[i] + count[i]``."""
-    if len(count) and count[0] > 0 and bool((count == count[0]).all()):  # as most clauses of a table are
-        equal: I8 = (start.astype(np.int64)[:, None] + np.arange(int(count[0]))).reshape(-1)
-        return equal
-    count = count.astype(np.int64)
-    end = np.cumsum(count)
-    total = int(end[-1]) if len(end) else 0
-    shift = start.astype(np.int64) - (end - count)
-    expanded: I8 = np.arange(total, dtype=np.int64) + np.repeat(shift, count)
-    return expanded
 
 
 def _rank_numbers(attribute: I8, whole: I8, part: F8, attribute_count: int) -> tuple[I4, I8, F8, I8]:

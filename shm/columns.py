@@ -14,10 +14,7 @@ compares). To add a column, add a line; to add a symbol, use it.
 
 from __future__ import annotations
 
-import runpy
 from typing import NamedTuple
-
-from pubsub_cluster.shm.entry_points import COLUMNS_PAGE_MODULE
 
 PAGE_SIZE_BYTES = 4096
 CACHE_LINE_BYTES = 64
@@ -302,7 +299,3 @@ FRAMES: dict[str, Frame] = {
     "broadcast_ring": Frame(CACHE_LINE_BYTES, "", 0, "Records for groups of listeners, over and over."),
     "group_map": Frame(CACHE_LINE_BYTES, "", 0, "Groups of owners for multicast, and the cells of events."),
 }
-
-
-if __name__ == "__main__":
-    runpy.run_module(COLUMNS_PAGE_MODULE, run_name="__main__")

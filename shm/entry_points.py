@@ -18,7 +18,6 @@ VERIFIER_MODULE = "pubsub_cluster.verification"
 COMPILER_MODULE = "pubsub_cluster.embedded.compiling"
 MEASURE_MODULE = "pubsub_cluster.workers.measure_process"
 DELIVERY_MEASURE_MODULE = "pubsub_cluster.coordinator.delivery.measure"
-COLUMNS_PAGE_MODULE = "pubsub_cluster.shm.columns_page"
 ENGINE_PLUGIN_MODULE = "pubsub_cluster.algorithms.engine_plugin"
 
 

@@ -20,12 +20,9 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 
 import numpy as np
-import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.memory import untouched_zeros
-
-I4 = npt.NDArray[np.int32]
-I8 = npt.NDArray[np.int64]
 
 SLOTS = 16
 LOAD = 6

@@ -21,8 +21,9 @@ from typing import Any, NamedTuple, TypeVar
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8, U1, U8
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.code_space import F8, I4, I8, U1, U8, CodeSpaces
+from pubsub_cluster.shm.code_space import CodeSpaces
 from pubsub_cluster.shm.family import FamilySegment
 from pubsub_cluster.shm.fault_points import fault_point
 from pubsub_cluster.shm.segment import Owner

@@ -25,11 +25,12 @@ import msgspec
 import numpy as np
 import orjson
 
+from pubsub_cluster.language.arrays import U8
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue_packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue_reader import CatalogueReader
-from pubsub_cluster.shm.catalogue_store import U8, CatalogueColumns, CatalogueCounts
+from pubsub_cluster.shm.catalogue_store import CatalogueColumns, CatalogueCounts
 from pubsub_cluster.shm.change_groups import Change, read_groups, write_groups
 from pubsub_cluster.shm.column_plan import layout_version
 from pubsub_cluster.shm.layout import LayoutView

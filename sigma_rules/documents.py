@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import zipfile
-import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
+from pubsub_cluster.logs.files import UNREADABLE
+
 SUFFIXES = frozenset({".yml", ".yaml"})
 FILE_SIZE_BYTES_MAX = 4 << 20
-UNREADABLE = (OSError, EOFError, zlib.error, zipfile.BadZipFile, NotImplementedError, RuntimeError)
-"""What reading a packed file raises: it is torn or damaged, packed in an unknown way (`NotImplementedError`),
-or has a password (`RuntimeError`)."""
 
 
 class Document(NamedTuple):

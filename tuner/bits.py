@@ -11,10 +11,10 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.text_needles import TEXT_START, TEXT_STOP, Needles, needles_of
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.shm.code_space import F8
 from pubsub_cluster.tuner.statistics import EventStatistics
 
 UNKNOWN_PROBABILITY = 0.1

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, U1
 from pubsub_cluster.shm.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I4, U1
 from pubsub_cluster.shm.layout import LayoutArrays, freeze_layout, layout_info
 from pubsub_cluster.shm.memory import give_back_memory
 from pubsub_cluster.tuner.access import program_access

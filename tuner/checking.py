@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I4, I8, U1
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.tuner.configuration import Bools
 from pubsub_cluster.tuner.constants import CostConstants
 

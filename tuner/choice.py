@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import I8, CodeSpaces
+from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.shm.code_space import CodeSpaces
 from pubsub_cluster.tuner.access import Ways
 from pubsub_cluster.tuner.configuration import Configuration, Problem
 from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants

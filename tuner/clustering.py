@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import F8, I4, I8
+from pubsub_cluster.language.arrays import F8, I2, I4, I8
 from pubsub_cluster.tuner.configuration import SCHEMA_ATTRIBUTES_MAX, Bools
 from pubsub_cluster.tuner.interning import KeyIds, mixed
 
@@ -35,8 +35,6 @@ NU_LEAST = 1e-12
 
 _ATOM_SALT, _WAY_SALT, _SIZE_SALT, _SCHEMA_SALT = 1, 2, 3, 4
 _PAD = np.iinfo(np.int64).max
-
-I2 = npt.NDArray[np.int16]
 
 
 class Places(NamedTuple):

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.code_space import F8, I4, I8
 from pubsub_cluster.tuner.columns import Shares, write_uniform
 from pubsub_cluster.tuner.entries import Bools, Entries, distinct_of, shape_counts
 from pubsub_cluster.tuner.forms import SORTED_ENTRIES_MIN, plan_forms, write_columns, write_runs

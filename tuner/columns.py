@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.code_space import I4, I8, expand_slices
 from pubsub_cluster.tuner.entries import Bools
 from pubsub_cluster.tuner.predicates import INTERVAL_COLUMN, Predicates
 

@@ -15,9 +15,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import F8, I4, I8, U1, expand_slices
+from pubsub_cluster.language.arrays import F4, F8, I4, I8, U1, expand_slices
 from pubsub_cluster.tuner.checking import Residuals, checking, shape_of, unlike_of
 from pubsub_cluster.tuner.configuration import Bools, Problem, TableSchema
 from pubsub_cluster.tuner.constants import CostConstants
@@ -30,8 +29,6 @@ NU_LEAST = 1e-9
 USES_LEAST = 4
 INLINE_MIN, INLINE_WORDS = 256, 3
 """As in `tuner.predicates`."""
-
-F4 = npt.NDArray[np.float32]
 
 
 class Ways(NamedTuple):

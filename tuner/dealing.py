@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import I4, I8
+from pubsub_cluster.language.arrays import F4, I4, I8
 from pubsub_cluster.tuner.access import Ways
 from pubsub_cluster.tuner.predicates import SPREAD_MAX, Predicates
 from pubsub_cluster.tuner.source import Clauses
@@ -27,8 +27,6 @@ SLOT, NEVER = -1, -2
 
 TABLES_MAX = 1 << 15
 """Numbers of fewer tables have two bytes."""
-
-F4 = npt.NDArray[np.float32]
 
 
 class Prices(NamedTuple):

@@ -24,7 +24,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I4, I8
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.clustering import BETTER, Clustering, Places
 from pubsub_cluster.tuner.configuration import Bools
 from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants

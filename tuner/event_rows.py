@@ -8,6 +8,7 @@ from typing import TypeVar
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I8, U1, expand_slices
 from pubsub_cluster.language.raw_batch import (
     AttributeEntries,
     BooleanEntries,
@@ -15,7 +16,6 @@ from pubsub_cluster.language.raw_batch import (
     RawBatch,
     TextEntries,
 )
-from pubsub_cluster.shm.code_space import I8, U1, expand_slices
 
 EntriesT = TypeVar("EntriesT", NumberEntries, TextEntries, BooleanEntries)
 NO_ENTRIES = AttributeEntries()

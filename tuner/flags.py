@@ -14,7 +14,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import F8, I4, I8, CodeSpaces, LabelTests
+from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.shm.code_space import CodeSpaces, LabelTests
 
 STORES_PER_USE = 200.0
 """An event may pass so many tests of an attribute if every clause has one: some 50 candidates are checked per

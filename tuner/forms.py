@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.tuner.columns import (
     Shares,
     UniformColumn,

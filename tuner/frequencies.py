@@ -18,8 +18,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8, U8
 from pubsub_cluster.language.raw_batch import RawBatch
-from pubsub_cluster.shm.code_space import I8, U8, CodeSpaces
+from pubsub_cluster.shm.code_space import CodeSpaces
 from pubsub_cluster.tuner.event_rows import accepted_events, join_batches, pick_events
 from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.statistics import LabelStatistics, TextTimes, count_sampled_texts, label_statistics

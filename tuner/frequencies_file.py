@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.raw_batch import (
     AttributeEntries,
@@ -24,7 +25,6 @@ from pubsub_cluster.language.raw_batch import (
     RawBatch,
     TextEntries,
 )
-from pubsub_cluster.shm.code_space import I8
 from pubsub_cluster.shm.packed_file import PackedWriter, opened
 from pubsub_cluster.tuner.event_rows import NO_ENTRIES, text_list
 from pubsub_cluster.tuner.frequencies import Frequencies, SampledEvents

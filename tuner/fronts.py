@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.code_space import F8, I4, I8
 from pubsub_cluster.tuner.columns import Shares
 from pubsub_cluster.tuner.entries import Bools, Entries, distinct_of
 from pubsub_cluster.tuner.predicates import Predicates

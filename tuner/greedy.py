@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I8
+from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.tuner.assignment import SAMPLE_CLAUSES, Sampled, model_table, sample_clauses
 from pubsub_cluster.tuner.configuration import (
     BY_LABEL,

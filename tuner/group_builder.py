@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import orjson
 
+from pubsub_cluster.language.arrays import F8, I4
 from pubsub_cluster.language.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import F8, I4
 from pubsub_cluster.shm.group_map import UNICAST, GroupMap, write_group_map
 from pubsub_cluster.shm.owner import Owner
 from pubsub_cluster.tuner.grid import OUTSIDE, Grid

@@ -27,7 +27,7 @@ from typing import Literal, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import F8, I4, I8, U8
+from pubsub_cluster.language.arrays import F8, I4, I8, U8
 
 PASSES_MAX = 100
 """Of Forgy k-means; the paper limits them too and does not say to how many (RIABOV-21)."""

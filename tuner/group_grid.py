@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.tuner.event_rows import pick_events
 from pubsub_cluster.tuner.grid import OUTSIDE, Bools, Dimension, Grid, dimension_of_sample, make_grid
 from pubsub_cluster.tuner.interest import Literals

@@ -21,9 +21,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I4, I8, U8
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import F8, I4, I8, U8
 from pubsub_cluster.tuner.grid import WORD_BITS, Bools, Grid
 from pubsub_cluster.tuner.group_forming import (
     MEASURES,

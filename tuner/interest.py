@@ -20,11 +20,12 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I4, I8, U8
 from pubsub_cluster.language.normal_truth import predicate_holds
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import F8, HAS_HI, HAS_LO, HI_OPEN, I4, I8, LO_OPEN, U8
+from pubsub_cluster.shm.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.tuner.grid import Bools, Dimension, Grid, as_float, is_exact
 from pubsub_cluster.tuner.owner_shares import ALL_OWNERS, Share
 from pubsub_cluster.tuner.source import Clauses, Source, collect_source, gather

@@ -8,11 +8,9 @@ all that hangs on it is which table is thought worth having, never an answer.
 from __future__ import annotations
 
 import numpy as np
-import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import I4, I8
+from pubsub_cluster.language.arrays import I4, I8, U8
 
-U8 = npt.NDArray[np.uint64]
 RECENT_MAX = 1 << 13
 
 _GAMMA = np.uint64(0x9E3779B97F4A7C15)

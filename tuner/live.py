@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I4, I8
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.choice import choose_tables
 from pubsub_cluster.tuner.clustering import Clustering
 from pubsub_cluster.tuner.configuration import (

@@ -6,7 +6,7 @@ from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import I4
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.tuner.grid import Bools
 
 

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.shm import blob as form
 from pubsub_cluster.shm.blob import TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX
-from pubsub_cluster.shm.code_space import F8, I4, I8, U1
 from pubsub_cluster.tuner.access import Ways, slots_of
 from pubsub_cluster.tuner.clusters import (
     CLUSTER_NS,

@@ -13,16 +13,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.shm.code_space import (
-    F8,
-    FALSE_LABEL,
-    I4,
-    I8,
-    TEST_WIDTH,
-    CodeSpaces,
-    LabelTests,
-    expand_slices,
-)
+from pubsub_cluster.language.arrays import F8, I4, I8, expand_slices
+from pubsub_cluster.shm.code_space import FALSE_LABEL, TEST_WIDTH, CodeSpaces, LabelTests
 from pubsub_cluster.tuner.flags import FlagLists, choose_flagged, list_flags
 
 SPREAD_MAX = 32

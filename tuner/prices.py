@@ -13,8 +13,8 @@ import itertools
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import F8
 from pubsub_cluster.tuner.access import program_access
 from pubsub_cluster.tuner.assignment import sample_clauses
 from pubsub_cluster.tuner.bits import UNKNOWN_PROBABILITY

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.shm.blob import PROGRAM_FAILS, PROGRAM_HOLDS
-from pubsub_cluster.shm.code_space import F8, I4, I8
 
 _LEAST = 1e-9
 

@@ -18,7 +18,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I4, I8
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.clustering import BETTER, Clustering
 from pubsub_cluster.tuner.configuration import SCHEMA_ATTRIBUTES_MAX
 from pubsub_cluster.tuner.interning import mixed

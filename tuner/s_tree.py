@@ -26,8 +26,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.shm.code_space import F8, I4, I8
 
 BRANCH = 40
 """M, "about 40"."""

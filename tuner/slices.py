@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I4, I8
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.configuration import Bools, Problem
 
 SLICES_LEAST = 4

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue_rows import clause_ranges, first_clauses, literal_ranges, live_rows
-from pubsub_cluster.shm.code_space import I4, I8, expand_slices
 
 BLOCK_CLAUSES = 1 << 17
 

@@ -20,13 +20,11 @@ from typing import Any, NamedTuple, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
 from pubsub_cluster.shm.code_space import (
-    F8,
     FALSE_LABEL,
     FIRST_NUMBER_LABEL,
-    I4,
-    I8,
     CodeSpaces,
     first_text_label,
     text_constants,

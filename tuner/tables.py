@@ -10,8 +10,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8, expand_slices
 from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.code_space import F8, I4, I8, CodeSpaces, expand_slices
+from pubsub_cluster.shm.code_space import CodeSpaces
 from pubsub_cluster.tuner.access import Ways
 from pubsub_cluster.tuner.configuration import BY_CELL, Configuration, TableSchema
 from pubsub_cluster.tuner.predicates import Predicates

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8, I4
+from pubsub_cluster.language.arrays import F8, I4
 from pubsub_cluster.tuner.clustering import Clustering
 from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants
 

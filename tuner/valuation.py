@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import F8
+from pubsub_cluster.language.arrays import F8
 from pubsub_cluster.tuner.configuration import Bools, TableSchema
 from pubsub_cluster.tuner.cost import Fit, TableModel
 

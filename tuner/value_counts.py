@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I8, U8
 from pubsub_cluster.language.raw_batch import (
     AttributeEntries,
     BooleanEntries,
@@ -23,7 +24,6 @@ from pubsub_cluster.language.raw_batch import (
     Value,
 )
 from pubsub_cluster.language.values import number_of_key
-from pubsub_cluster.shm.code_space import F8, I8, U8
 from pubsub_cluster.tuner.event_rows import text_list
 from pubsub_cluster.tuner.interning import mixed
 

@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I4, I8, CodeSpaces, LabelTests, build_code_spaces, gather_predicates
+from pubsub_cluster.shm.code_space import CodeSpaces, LabelTests, build_code_spaces, gather_predicates
 from pubsub_cluster.tuner.access import Ways, find_ways
 from pubsub_cluster.tuner.bits import bit_probabilities
 from pubsub_cluster.tuner.predicates import Predicates, number_predicates

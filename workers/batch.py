@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.decode import decode_payload
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.errors import EventError
@@ -20,7 +21,6 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.workers.dense import ColumnReader, DenseColumns
 from pubsub_cluster.workers.flat_batch import (
     FlatBatch,

@@ -9,17 +9,10 @@ from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, U8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue_rows import clause_ranges, is_removed, literal_ranges
-from pubsub_cluster.shm.code_space import (
-    I4,
-    I8,
-    U8,
-    LabelTests,
-    build_code_spaces,
-    expand_slices,
-    gather_predicates,
-)
+from pubsub_cluster.shm.code_space import LabelTests, build_code_spaces, gather_predicates
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.encoder import Encoder

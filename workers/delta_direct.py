@@ -6,9 +6,9 @@ from functools import cache
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, U1
 from pubsub_cluster.language.text_match import compile_text
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I4, U1
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.delta_keyed import catalogue_sources

@@ -14,10 +14,10 @@ from __future__ import annotations
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import F8, I4, I8, U1, expand_slices
 from pubsub_cluster.shm.blob import code_shifts
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue_rows import clause_ranges, is_removed, literal_ranges
-from pubsub_cluster.shm.code_space import F8, I4, I8, U1, expand_slices
 from pubsub_cluster.shm.layout import LayoutView, frozen
 from pubsub_cluster.workers.encoder import EncodedBatch
 from pubsub_cluster.workers.kernels import keyed as match_kernels

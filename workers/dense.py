@@ -13,13 +13,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8, U1
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.language.payload_check import INTEGER_BYTES
 from pubsub_cluster.language.raw_batch import TextEntries
 from pubsub_cluster.language.schema import DomainKind, Schema
-from pubsub_cluster.shm.code_space import I8, U1
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.shm.slab import SPARE_BYTES, ChunkBuffers
 from pubsub_cluster.workers.kernels import columns as kernels

@@ -12,10 +12,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.language.values import nearest_float
-from pubsub_cluster.shm.code_space import FIRST_NUMBER_LABEL, I4, I8, U1, CodeSpaces
+from pubsub_cluster.shm.code_space import FIRST_NUMBER_LABEL, CodeSpaces
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.caches import second_level_bytes

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.raw_batch import (
     AttributeEntries,
@@ -16,7 +17,6 @@ from pubsub_cluster.language.raw_batch import (
     TextEntries,
     WideInteger,
 )
-from pubsub_cluster.shm.code_space import F8, I1, I4, I8, U1
 from pubsub_cluster.workers.kernels.entries import KIND_BOOLEAN, KIND_NUMBER
 from pubsub_cluster.workers.names import NameTable
 

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.language.raw_batch import RawBatch
 from pubsub_cluster.shm.blob import TABLE_DIRECT, TABLE_INEXACT, code_shifts
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.code_space import I4, I8, U1
 from pubsub_cluster.shm.layout import LayoutView, frozen
 from pubsub_cluster.shm.memory import untouched_zeros
 from pubsub_cluster.workers.batch import EventBatch

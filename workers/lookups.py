@@ -13,8 +13,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.shm.code_space import FIRST_NUMBER_LABEL, I4, I8, TEST_WIDTH, CodeSpaces
+from pubsub_cluster.shm.code_space import FIRST_NUMBER_LABEL, TEST_WIDTH, CodeSpaces
 from pubsub_cluster.workers.inputs import kernel_input
 from pubsub_cluster.workers.kernels import lookup as kernels
 

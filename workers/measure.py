@@ -13,6 +13,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.shm.blob import (
     COLUMN_LAST,
     COLUMN_SHIFT,
@@ -20,7 +21,6 @@ from pubsub_cluster.shm.blob import (
     INTERVAL_SHIFT,
     UNIFORM_SHIFT,
 )
-from pubsub_cluster.shm.code_space import U1
 from pubsub_cluster.workers.kernels import constants as kernels
 from pubsub_cluster.workers.kernels.tables import Facts, Kept, Tests, blobs_of
 

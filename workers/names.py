@@ -11,10 +11,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.workers.kernels import names as kernels
 from pubsub_cluster.workers.kernels import tokens
 from pubsub_cluster.workers.kernels.scan import FORBIDDEN, PADDING_BYTES, STRINGS, UNIQUE, WANTED

@@ -7,18 +7,18 @@ is likely to let fewest events pass; each further one is asked of those that are
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.normal_truth import predicate_holds
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.text_match import compile_text
 from pubsub_cluster.language.values import number_key, number_of_key
-from pubsub_cluster.workers.retained_columns import I4, Block, Column, Mask, Whole
+from pubsub_cluster.workers.retained_columns import Block, Column, Mask, Whole
 
-I8: TypeAlias = npt.NDArray[np.int64]
 FEW_MEMBERS = 8
 
 

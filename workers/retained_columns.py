@@ -12,10 +12,10 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.batch import BooleanEntries, NumberEntries, RawBatch, TextEntries
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
-I4: TypeAlias = npt.NDArray[np.int32]
 Whole: TypeAlias = npt.NDArray[Any]
 
 _NARROW: tuple[Any, ...] = (np.int8, np.int16, np.int32)

@@ -7,12 +7,12 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.decode_rows import decode_event
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.language.values import is_wide, nearest_float, number_key
-from pubsub_cluster.shm.code_space import I8
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.flat_batch import FlatBatch
 from pubsub_cluster.workers.kernels.entries import (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.payload import Buffer
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I8
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.flat_batch import FlatBatch
 from pubsub_cluster.workers.kernels import scan as kernels

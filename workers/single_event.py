@@ -10,9 +10,9 @@ from time import perf_counter_ns
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.delta import DeltaIndex

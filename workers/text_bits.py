@@ -16,10 +16,10 @@ from collections.abc import Callable, Sequence
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.language.values import fold, number_of_key
-from pubsub_cluster.shm.code_space import I4, I8
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.inputs import kernel_input

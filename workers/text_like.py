@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8, U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.text_match import parse_like
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.shm.code_space import I8, U1
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.kernels.like import END, LAST_STAR, NO_PATTERN, ONE_CHARACTER, STAR
 

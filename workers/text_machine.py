@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8, U1, U8
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.shm.code_space import I8, U1, U8
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.inputs import kernel_input
 from pubsub_cluster.workers.kernels import automaton as kernels

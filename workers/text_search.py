@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.text_match import TextTest, compile_text
 from pubsub_cluster.language.text_needles import needles_of
-from pubsub_cluster.shm.code_space import I4, I8, U1
 from pubsub_cluster.shm.layout import frozen
 from pubsub_cluster.workers.flat_batch import FlatBatch
 from pubsub_cluster.workers.inputs import kernel_input

@@ -14,10 +14,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.dimensions import F8
 from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.tradeoff import CELLS_LEAST, CELLS_MAX, best_cells, expected_share
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.errors import CallerError
 
 LEVELS_MAX = 8

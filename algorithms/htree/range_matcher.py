@@ -7,12 +7,11 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.dimensions import F8
 from pubsub_cluster.algorithms.htree.range_core import RangeCore
 from pubsub_cluster.algorithms.htree.ranges import Ranges, grown
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, reason_against
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
+from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4, Comparison, Conjunctions
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.sequence_table import SequenceTable
+from pubsub_cluster.language.arrays import I4, I8
 
 NO_KEY = -1
 

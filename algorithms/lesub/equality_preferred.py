@@ -12,9 +12,7 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.lesub.counting_kernels import COUNTERS, count_rest
 from pubsub_cluster.algorithms.lesub.equality_clusters import (
     EqualityClusters,
@@ -24,6 +22,7 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import (
 )
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rows import matched_rows
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 
 class EqualityPreferred:

@@ -13,11 +13,10 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.lesub.counting_kernels import COUNTERS, count_all
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rows import matched_rows
+from pubsub_cluster.language.arrays import F8, I8
 
 
 class FairPredicate:

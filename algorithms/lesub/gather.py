@@ -7,9 +7,8 @@ from typing import TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.lesub.store import grown
+from pubsub_cluster.language.arrays import I4, I8
 
 Search: TypeAlias = Callable[[int, I8, I4], int]
 """``search(begin, stops, found)`` does events from `begin` on; returns how many are done, all or those before

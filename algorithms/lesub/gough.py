@@ -18,12 +18,11 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.lesub.intervals import Intervals, after, intervals_of
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store
 from pubsub_cluster.algorithms.lesub.tree_kernels import descend
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.language.errors import CallerError
 
 NODES_MAX = 1 << 22

@@ -20,14 +20,13 @@ from typing import Any, Literal, TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.lesub import hanson_kernels
 from pubsub_cluster.algorithms.lesub.gather import everywhere, gathered
 from pubsub_cluster.algorithms.lesub.hanson_kernels import DEPTH_MAX, PLACE_MARKS_MAX
 from pubsub_cluster.algorithms.lesub.intervals import Intervals, hulls_of
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store, grown
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 Index: TypeAlias = Literal["most selective", "least selective"]
 

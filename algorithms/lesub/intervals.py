@@ -10,9 +10,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4, Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 
 class Intervals(NamedTuple):

@@ -19,12 +19,11 @@ from typing import TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, WITH_ATTRIBUTE, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import WITH_ATTRIBUTE, Conjunctions
 from pubsub_cluster.algorithms.lesub.gather import everywhere, gathered
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store, grown
 from pubsub_cluster.algorithms.lesub.tree_kernels import query
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 Operation: TypeAlias = tuple[int, int, int, int]
 """Event type, attribute, comparison, the attribute to compare with or -1."""

@@ -14,8 +14,6 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.lesub.counting_kernels import COUNTERS, check_rest
 from pubsub_cluster.algorithms.lesub.equality_clusters import (
     EqualityClusters,
@@ -26,6 +24,7 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import (
 )
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.rows import matched_rows
+from pubsub_cluster.language.arrays import F8, I8
 
 
 class Quarantining:

@@ -18,11 +18,9 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.riabov.tree_kernels import search
+from pubsub_cluster.language.arrays import F8, I4, I8
 
-I4 = npt.NDArray[np.int32]
 BUFFER_BOXES = 1_024
 FOUND_LEAST = 1 << 12
 

@@ -11,12 +11,12 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.list_kernels import CLASSES
 from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS, EQ
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.statistics import Statistics
+from pubsub_cluster.language.arrays import F8, I4
 from pubsub_cluster.language.errors import CallerError
 
 ROOM_LEAST = 64

@@ -10,11 +10,11 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
-from pubsub_cluster.algorithms.conjunctions import I4, ConjunctionMatcher, Conjunctions
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher, Conjunctions
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rr4089.counting_kernels import count_hits
 from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 PREDICATES_MAX = 255

@@ -16,12 +16,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, ConjunctionMatcher
+from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
 from pubsub_cluster.algorithms.rr4089.schema_kernels import MOVERS
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 NOBODY = np.zeros(0, np.int32)

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.rr4089 import schema_kernels as sk
 from pubsub_cluster.algorithms.rr4089.clusters import BITS, Clusters
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 ROOM_LEAST = 1 << 8
 

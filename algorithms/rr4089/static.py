@@ -16,8 +16,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4, ConjunctionMatcher
-from pubsub_cluster.algorithms.dimensions import F8
+from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher
 from pubsub_cluster.algorithms.predicate_kernels import EQ
 from pubsub_cluster.algorithms.rr4089.cluster_kernels import ACCESS
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
@@ -25,6 +24,7 @@ from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
 from pubsub_cluster.algorithms.rr4089.schema_kernels import GAIN, MOVERS, SAVED
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
+from pubsub_cluster.language.arrays import F8, I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.dimensions import F8
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
 from pubsub_cluster.algorithms.predicate_kernels import EQ
+from pubsub_cluster.language.arrays import F8
 
 STALE_SHARE = 8
 """They are found out again when the number of predicates has changed by one in so many."""

@@ -13,13 +13,12 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS
 from pubsub_cluster.algorithms.rr4089 import check_kernels as hk
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.clusters import Clusters
+from pubsub_cluster.language.arrays import F8, I4, I8
 
 SATISFIED_LEAST = 1 << 16
 MATCHES_LEAST = 1 << 12

@@ -6,9 +6,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.topss.counting_kernels import repack
+from pubsub_cluster.language.arrays import I4, I8
 
 ROOM_LEAST = 1 << 10
 SLACK = 4

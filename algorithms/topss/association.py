@@ -8,10 +8,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.topss.counting_kernels import WORD_BITS
-from pubsub_cluster.algorithms.topss.predicate_book import ROOM_LEAST, U1
+from pubsub_cluster.algorithms.topss.predicate_book import ROOM_LEAST
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.language.errors import CallerError
 
 BYTES_MAX = 1 << 30

@@ -12,11 +12,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.topss.association import Matrix
 from pubsub_cluster.algorithms.topss.counting_kernels import count_bytes, set_bytes
-from pubsub_cluster.algorithms.topss.predicate_book import U1
+from pubsub_cluster.language.arrays import I4, I8, U1
 
 
 class ByteMatrix(Matrix):

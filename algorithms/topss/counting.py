@@ -14,13 +14,12 @@ from collections.abc import Callable
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, ConjunctionMatcher, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher, Conjunctions
 from pubsub_cluster.algorithms.topss.association import Association
-from pubsub_cluster.algorithms.topss.predicate_book import U1, Predicates
+from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable, reason_against
 from pubsub_cluster.algorithms.topss.recycled import SubscriptionIds
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.schema import Schema
 

@@ -12,12 +12,10 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.topss.arena import Arena
 from pubsub_cluster.algorithms.topss.association import Association, padded
 from pubsub_cluster.algorithms.topss.counting_kernels import append_all, count_lists, remove_from
-from pubsub_cluster.algorithms.topss.predicate_book import U1
+from pubsub_cluster.language.arrays import I4, I8, U1
 
 
 class GrowableLists(Association):

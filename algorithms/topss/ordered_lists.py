@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.topss.list_kernels import COMPARISONS, add_all, evaluate, remove_all
-from pubsub_cluster.algorithms.topss.predicate_book import ROOM_LEAST, U1, Predicates, new_book
+from pubsub_cluster.algorithms.topss.predicate_book import ROOM_LEAST, Predicates, new_book
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 
 
 class OrderedLists(Predicates):

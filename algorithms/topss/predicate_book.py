@@ -12,12 +12,10 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 
 ROOM_LEAST = 64
-U1 = npt.NDArray[np.uint8]
 
 
 COLUMNS = (np.int32, np.int32, np.int32, np.int8, np.float64)

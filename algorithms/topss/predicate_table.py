@@ -21,11 +21,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import I4, Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
-from pubsub_cluster.algorithms.topss.predicate_book import U1, Predicates, new_book
+from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
+from pubsub_cluster.algorithms.topss.predicate_book import Predicates, new_book
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY, SLICES, add_all, evaluate, remove_all
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.language.errors import CallerError
 
 BOUND_MAX = 1 << 20

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.language.arrays import I8
 
 ROOM_LEAST = 64
 

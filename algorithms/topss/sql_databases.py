@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from pubsub_cluster.algorithms.interface import I8
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import CallerError
 
 

@@ -8,6 +8,7 @@ import numpy as np
 
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Domain, Events, Rules, interval_rules
+from pubsub_cluster.language.arrays import I4, U8
 
 SHAPES = {
     "giant-cluster": "all subscriptions share their only equality; a range of 1 % decides",
@@ -100,21 +101,21 @@ class Adversarial:
         value[:, 0] = 1
         return Events(self.domains, value)
 
-    def _rules(self, attribute: draw.I4, lo: draw.I4, hi: draw.I4) -> Rules:
+    def _rules(self, attribute: I4, lo: I4, hi: I4) -> Rules:
         size = attribute.shape[1]
         start = np.arange(0, size * len(attribute) + 1, size, dtype=np.int64)
         flat = [np.ascontiguousarray(part, np.int32).reshape(-1) for part in (attribute, lo, hi)]
         return interval_rules(self.domains, flat[0], flat[1], flat[2], start)
 
     @staticmethod
-    def _values(word: draw.U8) -> draw.I4:
+    def _values(word: U8) -> I4:
         """Return 1 in nine of ten places, else 2 to 35."""
         return np.where(
             draw.below(word, 10) > 0, np.int32(1), draw.below(word << np.uint64(8), 34) + np.int32(2)
         )
 
 
-def _apart(attribute: draw.I4, count: int) -> draw.I4:
+def _apart(attribute: I4, count: int) -> I4:
     """Make the attributes of a row distinct by moving repeats on."""
     for column in range(1, attribute.shape[1]):
         for _ in range(column):

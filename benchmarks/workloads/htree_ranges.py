@@ -17,14 +17,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
 from pubsub_cluster.algorithms.htree.ranges import Ranges, equal_sized
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.htree import PLANTED_EVERY, RESOLUTION, STEP
+from pubsub_cluster.language.arrays import F8, I2
 
-I2 = npt.NDArray[np.int16]
-F8 = npt.NDArray[np.float64]
 NORMAL_MEAN, NORMAL_VARIANCE = 0.5, 0.02
 PARETO_LEAST, PARETO_ALPHA = 0.5, 2.0
 

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ABSENT, Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
 from pubsub_cluster.benchmarks.workloads import draw
+from pubsub_cluster.language.arrays import F8, U8
 
 
 @dataclass(frozen=True)
@@ -84,6 +84,6 @@ class LeSubscribe:
         is_there = draw.uniform(draw.words(self.seed, 5, first, count, self.attributes))
         return np.where(is_there < self.event_probability, values, ABSENT)
 
-    def _values(self, word: draw.U8) -> F8:
+    def _values(self, word: U8) -> F8:
         sizes = np.repeat([self.string_values, self.number_values], [self.strings, self.numbers])
         return draw.below(word, sizes).astype(np.float64)

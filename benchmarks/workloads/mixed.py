@@ -15,7 +15,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.benchmarks.workloads import draw
-from pubsub_cluster.benchmarks.workloads.rules import I4, MISSING, Domain, Events, Rules, sorted_within
+from pubsub_cluster.benchmarks.workloads.rules import MISSING, Domain, Events, Rules, sorted_within
+from pubsub_cluster.language.arrays import I4, U8
 
 SET_POOL = 1_000
 SET_SIZE = (2, 20)
@@ -163,7 +164,7 @@ def _width(sizes: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
     return np.maximum(sizes // 20, 1)
 
 
-def _set(word: draw.U8, domain: int) -> I4:
+def _set(word: U8, domain: int) -> I4:
     """Return the members of a set: 2 to 20 draws without repeats; a set of one would be an equality."""
     count = SET_SIZE[0] + int(draw.below(word[-1:], SET_SIZE[1] - SET_SIZE[0] + 1)[0])
     found = np.unique(draw.below(word[:count], domain))

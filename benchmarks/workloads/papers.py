@@ -12,7 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from pubsub_cluster.benchmarks.workloads import draw
-from pubsub_cluster.benchmarks.workloads.rules import I4, TOP, Domain, Events, Rules, interval_rules
+from pubsub_cluster.benchmarks.workloads.rules import TOP, Domain, Events, Rules, interval_rules
+from pubsub_cluster.language.arrays import I4
 
 
 @dataclass(frozen=True)

@@ -13,12 +13,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
 from pubsub_cluster.shm.catalogue_bulk import RowColumns, decimal_ids
 
-I4 = npt.NDArray[np.int32]
-I8 = npt.NDArray[np.int64]
 MISSING = np.iinfo(np.int32).min
 TOP = (1 << 25) - 1  # larger than any value: an open end
 

@@ -28,9 +28,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.benchmarks.workloads import draw
-from pubsub_cluster.benchmarks.workloads.rules import I4, TOP, Domain, Events, Rules, interval_rules
-
-F8 = npt.NDArray[np.float64]
+from pubsub_cluster.benchmarks.workloads.rules import TOP, Domain, Events, Rules, interval_rules
+from pubsub_cluster.language.arrays import F8, I4
 
 ATTRIBUTES = ("bst", "name", "quote", "volume")
 KINDS = ("B", "S", "T")

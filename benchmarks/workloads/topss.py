@@ -16,8 +16,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
 from pubsub_cluster.benchmarks.workloads import draw
+from pubsub_cluster.language.arrays import F8, U8
 
 OPERATORS = np.array([Comparison.LT, Comparison.GT, Comparison.EQ, Comparison.NE], np.int8)
 SMALL, MEDIUM, BIG = (1, 250), (250, 10_000), (10_000, 100_000)
@@ -98,7 +98,7 @@ class Topss:
         word = draw.words(self.seed, 5, first, count, self.attributes)
         return self._values(word, np.arange(self.attributes, dtype=np.int32))
 
-    def _values(self, word: draw.U8, attribute: npt.NDArray[np.int32]) -> F8:
+    def _values(self, word: U8, attribute: npt.NDArray[np.int32]) -> F8:
         low, high = self.bounds[attribute].T
         found: F8 = (low + draw.below(word, high - low + 1)).astype(np.float64)
         return found

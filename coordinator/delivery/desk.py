@@ -16,11 +16,12 @@ import orjson
 from pubsub_cluster.coordinator.delivery.counters import SentCounters
 from pubsub_cluster.coordinator.delivery.durable import DurableDesk
 from pubsub_cluster.coordinator.delivery.listeners import NOBODY, Listener, Listeners
-from pubsub_cluster.coordinator.delivery.multicast import I8, Bools, Locate, Multicast
+from pubsub_cluster.coordinator.delivery.multicast import Bools, Locate, Multicast
 from pubsub_cluster.coordinator.delivery.outbox_records import Body, Entry
 from pubsub_cluster.coordinator.delivery.told import Told, tell
 from pubsub_cluster.coordinator.delivery.unmatched import Unmatched
 from pubsub_cluster.coordinator.merge import Merged
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.protocol import Buffer, notify_frames
 from pubsub_cluster.shm.catalogue import CatalogueReader

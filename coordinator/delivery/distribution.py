@@ -26,9 +26,8 @@ import numpy.typing as npt
 
 from pubsub_cluster.coordinator.delivery.membership import EVERYBODY, UNICAST
 from pubsub_cluster.coordinator.delivery.told import Told
+from pubsub_cluster.language.arrays import I4, I8
 
-I4 = npt.NDArray[np.int32]
-I8 = npt.NDArray[np.int64]
 Bools = npt.NDArray[np.bool_]
 
 

@@ -17,7 +17,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 import orjson
 
 from pubsub_cluster.coordinator.delivery.listeners import Listeners
@@ -28,6 +27,7 @@ from pubsub_cluster.coordinator.delivery.membership import (
     Invitation,
     Membership,
 )
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.batch import Buffer, decode_some
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import Limits
@@ -50,8 +50,6 @@ AGAIN_S, LAYOUT_S = 10.0, 60.0
 """From one formation to the next: at least, and where only the layout is another."""
 FAILURE_PAUSE_S, FAILURE_PAUSE_S_MAX = 5.0, 300.0
 log = logging.getLogger("pubsub_cluster.coordinator")
-
-I4 = npt.NDArray[np.int32]
 
 
 class Situation(NamedTuple):

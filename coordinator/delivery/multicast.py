@@ -26,14 +26,13 @@ from pubsub_cluster.coordinator.delivery.distribution import (
 )
 from pubsub_cluster.coordinator.delivery.membership import EVERYBODY, UNICAST, Invitation, Membership
 from pubsub_cluster.coordinator.delivery.told import Told
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.protocol import Buffer, invite_frames
 from pubsub_cluster.language.records import LIFE_SIZE_BYTES, Columns, encode_record
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 Bools = npt.NDArray[np.bool_]
-I4 = npt.NDArray[np.int32]
-I8 = npt.NDArray[np.int64]
 
 
 class Locate(Protocol):

@@ -9,10 +9,10 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.batch import Payload, decode_payload, event_values
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.naive import Test, compile_expression
-from pubsub_cluster.shm.catalogue_store import I4, I8
 
 SUBSCRIPTIONS_MAX = 1_000
 BATCH_SIZE_BYTES_MAX = 1 << 20

@@ -13,6 +13,7 @@ from pubsub_cluster.coordinator.registry import Registry
 from pubsub_cluster.coordinator.staging import Answer
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.sources import Sources
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.json_form import expression_from_json
@@ -25,7 +26,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue_copy import copy_live_rows
 from pubsub_cluster.shm.catalogue_move import Copy
 from pubsub_cluster.shm.catalogue_rows import live_rows, window_of
-from pubsub_cluster.shm.catalogue_store import I4, CatalogueStore, rows_for
+from pubsub_cluster.shm.catalogue_store import CatalogueStore, rows_for
 from pubsub_cluster.shm.change_groups import Change
 
 DEAD_ROWS_MIN = 2_048

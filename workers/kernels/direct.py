@@ -13,8 +13,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
-from pubsub_cluster.shm.code_space import F8, HAS_HI, HAS_LO, HI_OPEN, I1, I4, I8, LO_OPEN, U1
+from pubsub_cluster.shm.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
 from pubsub_cluster.workers.kernels.keyed_rows import RowSource

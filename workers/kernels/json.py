@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import U1
+from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.workers.kernels import text, tokens
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.decimal import nearest_double

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import U1
+from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.workers.kernels import text, tokens
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.simd import BLOCK_BYTES, first_non_ascii

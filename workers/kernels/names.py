@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import I4, I8, U1
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.simd import BLOCK_BYTES, first_dot
 from pubsub_cluster.workers.kernels.tables import Index

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import I8, U1
+from pubsub_cluster.language.arrays import I8, U1
 from pubsub_cluster.workers.kernels import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.entries import (

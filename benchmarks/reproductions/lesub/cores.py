@@ -10,14 +10,13 @@ from typing import Any, Protocol
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.lesub.counting_kernels import COUNTERS, evaluate_all
 from pubsub_cluster.algorithms.lesub.equality_preferred import EqualityPreferred
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
 from pubsub_cluster.algorithms.rows import matched_rows
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
+from pubsub_cluster.language.arrays import F8, I8
 
 
 class Naive:

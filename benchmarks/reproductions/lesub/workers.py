@@ -18,8 +18,6 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
-from pubsub_cluster.algorithms.interface import I8
 from pubsub_cluster.algorithms.lesub.counting_kernels import CHECKS, LOOKUPS, PROBES, SUMS
 from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at, predicates_at
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
@@ -34,6 +32,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     save,
 )
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
+from pubsub_cluster.language.arrays import F8, I8
 
 SIZE: dict[Scale, int] = {"small": 10_000, "paper": 100_000}
 WORKERS = (1, 2, 3, 4)

@@ -31,8 +31,8 @@ import networkx
 import numpy as np
 import numpy.typing as npt
 
-F8 = npt.NDArray[np.float64]
-I8 = npt.NDArray[np.int64]
+from pubsub_cluster.language.arrays import F8, I8
+
 Bools = npt.NDArray[np.bool_]
 
 BLOCKS, TRANSIT_NODES, STUBS, STUB_NODES = 3, 5, 2, 20

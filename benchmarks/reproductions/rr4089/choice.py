@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.conjunctions import I4, Comparison, Conjunctions
+from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
@@ -25,6 +25,7 @@ from pubsub_cluster.benchmarks.reproductions.rr4089.example import small_catalog
 from pubsub_cluster.benchmarks.workloads.drift import drift_schema
 from pubsub_cluster.benchmarks.workloads.mixed import ads
 from pubsub_cluster.benchmarks.workloads.papers import w0
+from pubsub_cluster.language.arrays import I4
 
 NEVER = COSTS._replace(hashing=1e300)
 """Costs at which no table pays."""

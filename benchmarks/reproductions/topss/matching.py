@@ -15,7 +15,6 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.algorithms.dimensions import F8
 from pubsub_cluster.algorithms.topss.counting import Counting
 from pubsub_cluster.algorithms.topss.sql import Sql
 from pubsub_cluster.benchmarks.reproductions.outcome import Note, Outcome, Scale, canvas, save
@@ -34,6 +33,7 @@ from pubsub_cluster.benchmarks.reproductions.topss.measures import (
     part,
 )
 from pubsub_cluster.benchmarks.workloads.topss import T4
+from pubsub_cluster.language.arrays import F8
 from pubsub_cluster.language.errors import CallerError
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
