@@ -19,9 +19,9 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.language.schema import Schema

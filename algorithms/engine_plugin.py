@@ -1,9 +1,10 @@
 """A matcher of the papers in the place of the engine.
 
 It follows the catalogue: before a batch it takes in the rows that are new to it, as expressions over
-canonical values (`language/denormalise.py`), and gives up those that are removed. There are no generations;
-what a batch must not see is dropped as for the engine (`workers.visible`). It is for catalogues of a few ten
-thousand: rows are Python objects on the way in, and every matcher costs what its paper says.
+canonical values (`language/compiler/denormalise.py`), and gives up those that are removed. There are no
+generations; what a batch must not see is dropped as for the engine (`workers.matching.visibility`). It is for
+catalogues of a few ten thousand: rows are Python objects on the way in, and every matcher costs what its
+paper says.
 """
 
 from __future__ import annotations
@@ -15,20 +16,20 @@ import numpy as np
 
 from pubsub_cluster.algorithms.registry import MATCHERS, make_matcher
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.batch import payload_from_dicts
-from pubsub_cluster.language.denormalise import expression_of
+from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.workers.batch import EventBatch
-from pubsub_cluster.workers.engine import MatchEngine, MatchResult
+from pubsub_cluster.workers.delta.pairs import too_many_matches
+from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import compile_together
-from pubsub_cluster.workers.pairs import too_many_matches
-from pubsub_cluster.workers.warm_up import one_event_payloads
+from pubsub_cluster.workers.matching.engine import MatchEngine, MatchResult
+from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 
-__all__ = ["MATCHERS", "MatcherEngine", "make_matcher"]  # see `shm.entry_points.engine_plugin`
+__all__ = ["MATCHERS", "MatcherEngine", "make_matcher"]  # see `system.entry_points.engine_plugin`
 
 BUILD_ROWS_MIN = 1_000
 """New rows, at least as many as are held, for which the matcher is built anew: some insert slowly."""

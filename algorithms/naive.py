@@ -9,8 +9,8 @@ import numpy as np
 
 from pubsub_cluster.algorithms.interface import Catalogue, Matches, by_event, refuse_handle
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.naive import Test, compile_expression
 from pubsub_cluster.language.raw_batch import RawBatch, event_values
+from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 

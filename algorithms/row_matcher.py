@@ -13,8 +13,8 @@ from pubsub_cluster.algorithms.naive import holding
 from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.naive import Test, compile_expression
 from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 

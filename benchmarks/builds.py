@@ -3,7 +3,7 @@
     python -m pubsub_cluster.benchmarks.builds [--subscriptions 1000000] [--rounds 5] [--keep]
 
 In a catalogue in private memory some subscriptions are replaced by others between two layouts. The time is
-CPU time. Tables are kept and followed by the dynamic algorithm, as the tuner does (`tuner.live`).
+CPU time. Tables are kept and followed by the dynamic algorithm, as the tuner does (`tuner.planner.live`).
 Every layout answers a batch, and is compared with brute force.
 """
 
@@ -22,11 +22,11 @@ from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.layout import LayoutArrays
+from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.live import LiveTables
-from pubsub_cluster.tuner.statistics import EventSample
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.tuner.planner.live import LiveTables
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 CSV = "builds"
 CHANGES = (100, 1_000, 10_000, 40_000)

@@ -26,10 +26,10 @@ from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelsAtOnce
 from pubsub_cluster.benchmarks.measure import Answer, Run, interleaved, ratio
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
-from pubsub_cluster.client.calls import PENDING_MAX
+from pubsub_cluster.client.operations.calls import PENDING_MAX
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.shm.owner import list_segments
+from pubsub_cluster.shm.segments.owner import list_segments
 
 _PR_SET_TIMERSLACK, _PR_GET_TIMERSLACK = 29, 30
 SHM = Path("/dev/shm")

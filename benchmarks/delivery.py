@@ -25,16 +25,16 @@ from pubsub_cluster.benchmarks.delivery_cluster import deliver
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.coordinator.delivery.distribution import Members, Rule, decide
-from pubsub_cluster.coordinator.delivery.measure import measure_costs
-from pubsub_cluster.coordinator.delivery.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.delivery.told import Told
+from pubsub_cluster.coordinator.delivery.multicast.calibration_process import measure_costs
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, Rule, decide
+from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
+from pubsub_cluster.coordinator.notifications.notifications import Told
 from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_bulk import RowColumns
-from pubsub_cluster.tuner.group_builder import BuiltGroups, build_groups
-from pubsub_cluster.tuner.groups import GroupOptions
-from pubsub_cluster.tuner.statistics import SAMPLE_EVENTS_MAX
+from pubsub_cluster.shm.catalogue.bulk import RowColumns
+from pubsub_cluster.tuner.multicast.builder import BuiltGroups, build_groups
+from pubsub_cluster.tuner.multicast.groups import GroupOptions
+from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX
 
 SUBSCRIPTIONS, RECEIVERS = 100_000, 1_000
 EVENTS, CLUSTER_EVENTS = 5_000, 500

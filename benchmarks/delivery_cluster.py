@@ -21,7 +21,7 @@ from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.tuner.statistics import SAMPLE_EVENTS_MAX
+from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX
 
 PROCESSES = 2
 LOADED_TOGETHER = 5_000

@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from pubsub_cluster.shm.lifeline import SHORT_TURN_US, take_turns
+from pubsub_cluster.system.process import SHORT_TURN_US, take_turns
 
 PAGES = 1_024
 JOIN_S = 10.0

@@ -2,8 +2,8 @@
 
     python -m pubsub_cluster.benchmarks.drift [--only DRIFT-SKEW] [--subscriptions 300000]
 
-*Dynamic*: the tables that `tuner.dynamic` arrives at, fed with every insertion and removal and run every
-`--tick` simulated seconds. *No change*: the tables that were best at the start. *Rebuilt*: the greedy's
+*Dynamic*: the tables that `tuner.planner.dynamic` arrives at, fed with every insertion and removal and run
+every `--tick` simulated seconds. *No change*: the tables that were best at the start. *Rebuilt*: the greedy's
 choice from scratch at every hour. At every simulated hour the production builder builds a layout of what is
 alive with each of the three, and the kernel matches the same events in all of them, in turn; the first events
 are checked against brute force, and every pass against the first. Writes ``benchmarks/results/drift.csv``.
@@ -40,12 +40,12 @@ from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.clustering import Clustering
-from pubsub_cluster.tuner.configuration import Configuration, TableSchema
-from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.dynamic import CREATED, REMOVED, Decision, DynamicClustering
-from pubsub_cluster.tuner.statistics import EventSample
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.tuner.model.configuration import Configuration, TableSchema
+from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
+from pubsub_cluster.tuner.planner.clustering import Clustering
+from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED, Decision, DynamicClustering
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 CSV = "drift"
 DYNAMIC, NO_CHANGE, REBUILT = STRATEGIES = ("dynamic", "no change", "rebuilt")

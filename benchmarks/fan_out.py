@@ -28,7 +28,7 @@ import numpy as np
 
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.client import Client, Notification
-from pubsub_cluster.client.record_reader import WAYS
+from pubsub_cluster.client.transport.multicast_reader import WAYS
 from pubsub_cluster.cluster import Cluster
 
 RECEIVERS, EVENTS, ROUNDS = 1_000, 60, 3

@@ -16,10 +16,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.pipeline.engine import Selection
-from pubsub_cluster.pipeline.match_worker import Answer, FileEvents, match_slices
-from pubsub_cluster.pipeline.plan import FileSlice
-from pubsub_cluster.shm.layout_folder import open_folder
+from pubsub_cluster.pipeline.matching.engine import Selection
+from pubsub_cluster.pipeline.matching.plan import FileSlice
+from pubsub_cluster.pipeline.matching.task import Answer, FileEvents, match_slices
+from pubsub_cluster.shm.files.layout_folder import open_folder
 
 TIMEOUT_S = 120
 

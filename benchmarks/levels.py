@@ -18,16 +18,16 @@ from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.measure import Answer, PeakMemory, Run
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.batch import check_payload, payload_from_columns, payload_from_json
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.batch import check_payload, payload_from_columns, payload_from_json
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_store import CAPACITY_PER_ROW
-from pubsub_cluster.shm.layout import LayoutView
+from pubsub_cluster.shm.catalogue.store import CAPACITY_PER_ROW
+from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.statistics import EventSample
-from pubsub_cluster.workers.engine import MatchEngine
-from pubsub_cluster.workers.layout_index import Observation
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
+from pubsub_cluster.workers.matching.engine import MatchEngine
+from pubsub_cluster.workers.matching.layout_index import Observation
 
 SAMPLE_EVENTS = 2_048
 SAMPLE_BATCH = 128

@@ -24,9 +24,9 @@ from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import read_flights
 from pubsub_cluster.benchmarks.flights.stream import publish_flights
 from pubsub_cluster.benchmarks.record import Figure, write
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 ALERTS, SEED, SHARDS = 200_000, 1, 2
 IMPORT_RUNS, START_RUNS, STREAM_RUNS = 7, 3, 3

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.record import range_of
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.shm.memory import give_back_memory
+from pubsub_cluster.system.memory import give_back_memory
 
 Answer = Callable[[], I8]
 """Returns a pass's checksum for each event. Deferred, so that computing it is not timed."""

@@ -31,9 +31,9 @@ from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.suite import CSV, FIGURE, TARGETS, UNIT
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
-from pubsub_cluster.coordinator.store import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
 from pubsub_cluster.language.subscription import DEFAULT_OWNER
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 GROUP = 2_000
 GROUPS_WAITING_MAX = 64

@@ -33,13 +33,13 @@ from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.pipeline.build.statistics import count_files
 from pubsub_cluster.pipeline.match import match_events, match_files
 from pubsub_cluster.pipeline.results import write_result
-from pubsub_cluster.pipeline.session import local_session
-from pubsub_cluster.pipeline.statistics import count_files
+from pubsub_cluster.pipeline.spark.session import local_session
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_packed import pack_catalogue
-from pubsub_cluster.shm.layout_folder import (
+from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
     begin_generation,
     open_folder,
@@ -47,7 +47,7 @@ from pubsub_cluster.shm.layout_folder import (
     write_part,
 )
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.statistics import EventSample
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
 
 CSV = "pipeline"
 EVENTS, BARE_EVENTS, SAMPLE_EVENTS, CHECKED = 5_000_000, 500_000, 2_048, 20

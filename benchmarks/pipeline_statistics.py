@@ -20,8 +20,8 @@ import pyarrow.parquet as pq
 from pubsub_cluster.benchmarks.record import Figure
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Domain
-from pubsub_cluster.pipeline.session import local_session
-from pubsub_cluster.pipeline.statistics import Statistics, count_files
+from pubsub_cluster.pipeline.build.statistics import Statistics, count_files
+from pubsub_cluster.pipeline.spark.session import local_session
 
 EVENTS, CORES, PASSES, SEED = 5_000_000, 2, 3, 1
 FILE_EVENTS, GROUP_EVENTS = 1 << 19, 1 << 17

@@ -26,11 +26,11 @@ from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, from_text, read_ev
 from pubsub_cluster.benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.expression import And, Expression, Not, Operator, Or
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.logs.detector import Detector
-from pubsub_cluster.logs.files import BadLine, parse_line, read_blocks
-from pubsub_cluster.logs.matching import EngineMatcher
-from pubsub_cluster.logs.rules import BookRule, RuleBook, read_book
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.readers.log_files import BadLine, parse_line, read_blocks
+from pubsub_cluster.sigma_rules.detection.detector import Detector
+from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
+from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook, read_book
 from pubsub_cluster.sigma_rules.rules import load_rules
 
 FROZEN = ROOT / "tests" / "data" / "sigma-matches.txt"

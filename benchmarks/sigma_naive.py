@@ -4,8 +4,8 @@
 
 Written apart from `pubsub_cluster.logs`: archives are read whole, lines are decoded by the standard
 library, every event is normalised by `sigma_rules.events.normalise` and every rule of its log source is
-evaluated by `language.naive` on the whole event. Nothing is remembered between events. Answers are small
-text, one line per rule and file: id, file, and the lines of the file as distances from one to the next.
+evaluated by `language.reference.naive` on the whole event. Nothing is remembered between events. Answers are
+small text, one line per rule and file: id, file, and the lines of the file as distances from one to the next.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.naive import Test, Values, compile_expression
+from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.sigma_rules.events import normalise
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 from pubsub_cluster.sigma_rules.rules import Rule, load_rules

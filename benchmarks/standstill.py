@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from pubsub_cluster.shm.lifeline import SHORT_TURN_US, pin_to, take_turns
+from pubsub_cluster.system.process import SHORT_TURN_US, pin_to, take_turns
 
 WAKES_EVERY_S = 0.002
 WAKES_PER_LOOK = 32  # at the pipe, which takes longer than to wake: it would be missing where it is measured

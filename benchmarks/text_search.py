@@ -23,15 +23,15 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.benchmarks.record import Figure, range_of, write
-from pubsub_cluster.language.normalise import normalise
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.text_needles import TEXT_START, TEXT_STOP, needles_of
+from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.logs.files import read_blocks
-from pubsub_cluster.logs.rules import RuleBook, read_book
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.workers.text_cache import TextCache
-from pubsub_cluster.workers.text_search import TextRows, TextSearch
+from pubsub_cluster.readers.log_files import read_blocks
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
+from pubsub_cluster.workers.strings.cache import TextCache
+from pubsub_cluster.workers.strings.search import TextRows, TextSearch
 
 ATTRIBUTES = ("CommandLine", "Image", "TargetObject", "Hashes", "ContextInfo")
 EVENT_STEP = 10

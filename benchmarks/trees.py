@@ -33,8 +33,8 @@ from pubsub_cluster.benchmarks.workloads.htree import HTree
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.language.arrays import I4
-from pubsub_cluster.tuner.constants import CostConstants
-from pubsub_cluster.workers.measure import measure_steps
+from pubsub_cluster.tuner.model.constants import CostConstants
+from pubsub_cluster.workers.calibration.measure import measure_steps
 
 SIZES = (10_000, 100_000, 1_000_000)
 ATTRIBUTES, WIDTHS = (1, 2, 3, 4, 6), (0.001, 0.01, 0.1)

@@ -1,1 +1,4 @@
-"""See the module docstrings; docs/ARCHITECTURE.md has the map."""
+"""The `pubsub-cluster` command: parse arguments, call the library, print.
+
+Start with `main`.
+"""

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 import click
 
-from pubsub_cluster.cli.instants import with_instants
-from pubsub_cluster.cli.render import printable
+from pubsub_cluster.cli.output.render import printable
+from pubsub_cluster.cli.output.timestamps import with_instants
 from pubsub_cluster.language.errors import PubSubError, WindowError, allowed, shown
 
 if TYPE_CHECKING:
@@ -178,7 +178,7 @@ def connect_client(data_dir: Path | None, endpoint: str | None, timeout_s: float
 
 def resolve_data_dir(data_dir: Path | None) -> Path:
     """Return the given directory or the default one, absolute."""
-    from pubsub_cluster.language.paths import default_data_dir
+    from pubsub_cluster.protocol.paths import default_data_dir
 
     return (default_data_dir() if data_dir is None else data_dir).expanduser().absolute()
 
@@ -200,7 +200,7 @@ def is_running(data_dir: Path) -> bool:
     """Say whether a process listens on the directory's socket; a file that a dead one left does not count."""
     import socket
 
-    from pubsub_cluster.language.paths import socket_path
+    from pubsub_cluster.protocol.paths import socket_path
 
     if not data_dir.is_dir():
         return False

@@ -29,7 +29,7 @@ def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
     EventError
         The file cannot be read on: it is torn, say.
     """
-    from pubsub_cluster.logs.files import BYTE_ORDER_MARK, unpacked, unreadable
+    from pubsub_cluster.readers.log_files import BYTE_ORDER_MARK, unpacked, unreadable
     from pubsub_cluster.sigma_rules.documents import UNREADABLE
 
     try:
@@ -46,7 +46,7 @@ def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
 
 def size_bytes_of(file: BinaryIO) -> int | None:
     """Return how many bytes of lines a file has; None where that is not known before they are read."""
-    from pubsub_cluster.logs.files import is_packed
+    from pubsub_cluster.readers.log_files import is_packed
 
     found = _status(file)
     if found is None or not stat.S_ISREG(found.st_mode) or is_packed(head_of(file)):

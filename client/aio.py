@@ -17,16 +17,16 @@ from functools import partial
 from types import TracebackType
 from typing import Any, overload
 
-from pubsub_cluster.client.calls import AnswerName, Calls, endpoint_of, soon
-from pubsub_cluster.client.connection import NOTHING, Instructions
+from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
+from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import AsyncPending
-from pubsub_cluster.client.publishing import Batch
 from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.transport.connection import NOTHING, Instructions
 from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.language.protocol import UNMATCHED, WINDOW_DEFAULT
+from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 
 
 class AsyncSession(Session):

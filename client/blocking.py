@@ -1,8 +1,8 @@
 """Runs the client's coroutines as plain calls.
 
-All calls of the client are written once, as coroutines (`pubsub_cluster.client.calls`). Those of a blocking
-session do their waiting within themselves and are never suspended, so that one step runs each to its end:
-there is no event loop, and nothing else that could run in between.
+All calls of the client are written once, as coroutines (`pubsub_cluster.client.operations.calls`). Those of a
+blocking session do their waiting within themselves and are never suspended, so that one step runs each to its
+end: there is no event loop, and nothing else that could run in between.
 """
 
 from __future__ import annotations

@@ -22,9 +22,9 @@ from pubsub_cluster.client.changes import (
     results_of,
     subscription_from,
 )
-from pubsub_cluster.client.connection import Request
-from pubsub_cluster.client.in_order import Sender, ask_in_order
+from pubsub_cluster.client.pipelining import Sender, ask_in_order
 from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.errors import (
     CallerError,
     DuplicateIdError,
@@ -32,7 +32,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     UnknownIdError,
 )
-from pubsub_cluster.language.protocol import (
+from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
     RETAINED_TOLD,

@@ -24,7 +24,7 @@ from pubsub_cluster.language.errors import (
     WindowError,
     error_from_dict,
 )
-from pubsub_cluster.language.protocol import Fields, Message, check_field_names
+from pubsub_cluster.protocol.messages import Fields, Message, check_field_names
 
 
 class Keep(enum.Enum):
@@ -109,8 +109,8 @@ def expression_json(expression: Any) -> bytes:
             if isinstance(expression, str) or b"null" not in data:
                 return data
     # Imported here: most clients send text and JSON, and the import costs more than the rest of this module.
-    from pubsub_cluster.language.json_form import expression_to_json
-    from pubsub_cluster.language.python_form import to_expression
+    from pubsub_cluster.language.syntax.json_form import expression_to_json
+    from pubsub_cluster.language.syntax.python_form import to_expression
 
     # Not orjson: it stops at 254 levels, and a connective takes two.
     return msgspec.json.encode(expression_to_json(to_expression(expression)))

@@ -1,6 +1,6 @@
 """The blocking client: subscribe, publish, listen and look after a cluster, from one thread.
 
-Its calls are those of `pubsub_cluster.client.calls`, which says what each does, run to their end.
+Its calls are those of `pubsub_cluster.client.operations.calls`, which says what each does, run to their end.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
+from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.blocking import each, run
-from pubsub_cluster.client.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner
+from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import Pending
-from pubsub_cluster.client.publishing import Batch
 from pubsub_cluster.client.session import Session
-from pubsub_cluster.language.protocol import UNMATCHED, WINDOW_DEFAULT
+from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -56,7 +56,7 @@ class Client:
     Parameters
     ----------
     data_dir : path, optional
-        The cluster's data directory; `pubsub_cluster.language.paths.default_data_dir` without it.
+        The cluster's data directory; `pubsub_cluster.protocol.paths.default_data_dir` without it.
     endpoint : str, optional
         A ZeroMQ endpoint instead.
     timeout_s : float

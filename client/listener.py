@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.client.ordering import Ordering
-from pubsub_cluster.client.watch import Watch
-from pubsub_cluster.language.protocol import UNMATCHED
+from pubsub_cluster.client.transport.heartbeat import Watch
+from pubsub_cluster.client.transport.ordering import Ordering
+from pubsub_cluster.protocol.messages import UNMATCHED
 
 if TYPE_CHECKING:
     import asyncio

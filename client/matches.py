@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from pubsub_cluster.language.errors import ProtocolError, PubSubError, error_from_dict
-from pubsub_cluster.language.protocol import Answer, Buffer, Message
+from pubsub_cluster.protocol.messages import Answer, Buffer, Message
 
 SPLIT_IDS_MIN = 64  # fewer are faster to decode one by one
 _OFFSET, _HANDLE = np.dtype(np.int64), np.dtype(np.uint64)

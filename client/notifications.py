@@ -10,9 +10,9 @@ from typing import Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.language.errors import CallerError, ProtocolError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import UNMATCHED
-from pubsub_cluster.language.records import Entries, Record
 from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.messages import UNMATCHED
+from pubsub_cluster.protocol.multicast import Entries, Record
 
 _ANY_SIZE = replace(DEFAULT_LIMITS, name_size_bytes_max=sys.maxsize)
 ListenKey: TypeAlias = tuple[str, str | None]

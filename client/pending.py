@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any
 
+from pubsub_cluster.client.batches.encoding import Publication
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.client.connection import Request
 from pubsub_cluster.client.matches import Matches, matches_from_reply
-from pubsub_cluster.client.publishing import Publication
 from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.transport.connection import Request
 
 
 class _OnItsWay:

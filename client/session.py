@@ -1,8 +1,8 @@
 """A conversation with one cluster: pumps messages between the socket and the state machine.
 
-`Session` knows requests, deadlines and listeners, not what the requests mean; `pubsub_cluster.client.calls`
-does. One thread uses it. Every wait ends: with an answer, with the request's deadline, or with the error of
-a cluster that has fallen silent.
+`Session` knows requests, deadlines and listeners, not what the requests mean;
+`pubsub_cluster.client.operations.calls` does. One thread uses it. Every wait ends: with an answer, with the
+request's deadline, or with the error of a cluster that has fallen silent.
 
 What may wait is a coroutine, and all waiting is done in `_pump` and `pause`. Here these block, so that the
 coroutines never are suspended (`pubsub_cluster.client.blocking` runs them as plain calls);
@@ -18,23 +18,23 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from pubsub_cluster.client.connection import (
+from pubsub_cluster.client.callbacks import News
+from pubsub_cluster.client.listener import Hearing
+from pubsub_cluster.client.listener_table import Numbered
+from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
+from pubsub_cluster.client.transport.connection import (
     NOTHING,
     SILENCE_S,
     Connection,
     Instructions,
     Request,
 )
-from pubsub_cluster.client.greeting import check_version, life_of
-from pubsub_cluster.client.listener import Hearing
-from pubsub_cluster.client.news import News
-from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
-from pubsub_cluster.client.numbered import Numbered
-from pubsub_cluster.client.record_reader import WAYS, reached_from
-from pubsub_cluster.client.transport import Transport
-from pubsub_cluster.client.watch import HEARTBEAT_S, Watch
+from pubsub_cluster.client.transport.handshake import check_version, life_of
+from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, Watch
+from pubsub_cluster.client.transport.multicast_reader import WAYS, reached_from
+from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.language.errors import CallerError, ProtocolError, PubSubError
-from pubsub_cluster.language.protocol import Buffer, Message, Op
+from pubsub_cluster.protocol.messages import Buffer, Message, Op
 
 # A cluster that has no socket file is not about to answer, but may be about to start.
 ABSENT_S = 1.0

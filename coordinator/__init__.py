@@ -1,1 +1,4 @@
-"""See the module docstrings; docs/ARCHITECTURE.md has the map."""
+"""The process that owns the catalogue, serves clients and schedules the workers.
+
+Start with `server`.
+"""

@@ -7,17 +7,17 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.language.declarations import nearest
 from pubsub_cluster.language.errors import CallerError, PubSubError, StartError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.paths import records_endpoint
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.shm.entry_points import engine_plugin
+from pubsub_cluster.language.schema.declarations import nearest
+from pubsub_cluster.protocol.paths import records_endpoint
+from pubsub_cluster.system.entry_points import engine_plugin
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
 DOUBLINGS_MAX = 16  # of a pause after failures: a float has no 2**1024, and an hour of them comes that far
-EVENTS_PER_BATCH_MOST = 1 << 20  # `coordinator.merge` orders (event, handle) in 64 bits
+EVENTS_PER_BATCH_MOST = 1 << 20  # `coordinator.notifications.shard_merge` orders (event, handle) in 64 bits
 LEAST: dict[str, float] = {
     "slab_chunks": 2,
     "result_slot_bytes": 4_096,

@@ -18,9 +18,9 @@ import numpy.ma  # noqa: F401 - or the first `np.unique` imports it, while a cli
 import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.running import run_coordinator
+from pubsub_cluster.coordinator.lifecycle import run_coordinator
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.shm.log_setup import configure_logging
+from pubsub_cluster.system.log_setup import configure_logging
 
 CANNOT_START = 3
 

@@ -19,25 +19,31 @@ from typing import Any
 import orjson
 
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX, WORKERS_MAX, ClusterConfig
-from pubsub_cluster.coordinator.delivery.broadcast import Broadcast
-from pubsub_cluster.coordinator.team import Worker
+from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
+from pubsub_cluster.coordinator.scheduling.worker_pool import Worker
 from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
-from pubsub_cluster.language.paths import (
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.paths import (
     RECORDS_SOCKET_NAME,
     client_endpoint,
     ensure_private_dir,
     records_endpoint,
     socket_path,
 )
-from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.shm.broadcast_ring import BroadcastRing
+from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
+from pubsub_cluster.shm.buffers.counters import CounterSegment
+from pubsub_cluster.shm.buffers.result_slots import ResultSlots
+from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_store import FIRST_EPOCH, CatalogueStore, rows_for
-from pubsub_cluster.shm.counters import CounterSegment
-from pubsub_cluster.shm.fault_points import fault_point
-from pubsub_cluster.shm.owner import current_owner, list_segments, parse_name, sweep_dead, unlink_segment
-from pubsub_cluster.shm.result_slots import ResultSlots
-from pubsub_cluster.shm.slab import BatchSlab
+from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueStore, rows_for
+from pubsub_cluster.shm.segments.owner import (
+    current_owner,
+    list_segments,
+    parse_name,
+    sweep_dead,
+    unlink_segment,
+)
+from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 

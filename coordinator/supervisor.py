@@ -17,12 +17,12 @@ import subprocess
 import sys
 import time
 
-from pubsub_cluster.coordinator.children import child_environment
 from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
 from pubsub_cluster.coordinator.main import CANNOT_START
-from pubsub_cluster.shm.entry_points import COORDINATOR_MODULE
-from pubsub_cluster.shm.lifeline import on_stop
-from pubsub_cluster.shm.log_setup import configure_logging, event
+from pubsub_cluster.system.child_process import child_environment
+from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
+from pubsub_cluster.system.log_setup import configure_logging, event
+from pubsub_cluster.system.process import on_stop
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0

@@ -1,1 +1,4 @@
-"""See the module docstrings; docs/ARCHITECTURE.md has the map."""
+"""Subscriptions and events as values: no process, socket or shared memory.
+
+Start with `expression`, then `reference.naive`.
+"""

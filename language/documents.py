@@ -1,7 +1,7 @@
 """The plain decoders of one event document, JSON or MessagePack.
 
-They define what a document means; the compiled scanner (`workers.scanner`) must agree with them. They add
-two things to msgspec: a lone surrogate reads as U+FFFD, and MessagePack carries integers of any size.
+They define what a document means; the compiled scanner (`workers.events.scanner`) must agree with them. They
+add two things to msgspec: a lone surrogate reads as U+FFFD, and MessagePack carries integers of any size.
 """
 
 from __future__ import annotations

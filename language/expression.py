@@ -2,7 +2,8 @@
 
 A tree is made of `And`, `Or`, `Not` and `Atom`; constants are kept as the user wrote them (a timestamp
 as its text, for instance). The forms make well-formed trees only; one made by hand is checked by
-`pubsub_cluster.language.wellformed`. What needs the schema is checked by `pubsub_cluster.language.normalise`.
+`pubsub_cluster.language.syntax.wellformed`. What needs the schema is checked by
+`pubsub_cluster.language.compiler.normalise`.
 """
 
 from __future__ import annotations

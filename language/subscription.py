@@ -11,15 +11,15 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.compile import Compiler
+from pubsub_cluster.language.compiler.from_json import Compiler
+from pubsub_cluster.language.compiler.from_text import TextCompiler
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.vocabulary import Conjunction, Conjunctions
 from pubsub_cluster.language.errors import ExpressionError, WindowError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.text_compile import TextCompiler
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.language.vocabulary import Conjunction, Conjunctions
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction

@@ -1,9 +1,9 @@
 """Matching a table of events against a catalogue on Spark: the cluster's answers, as a table.
 
-Two ways in. A DataFrame: its attributes travel to Python workers as arrays (`pipeline.columns`). Parquet
-files: workers read the row groups themselves, and no event passes through the JVM. Either way the engine is
-the cluster's, over layout files that all workers of a host map (`pipeline.engine`), and only matches come
-back.
+Two ways in. A DataFrame: its attributes travel to Python workers as arrays (`pipeline.matching.columns`).
+Parquet files: workers read the row groups themselves, and no event passes through the JVM. Either way the
+engine is the cluster's, over layout files that all workers of a host map (`pipeline.matching.engine`), and
+only matches come back.
 
 A row of the result is a match, or, where ``reject`` is not null, events or a file that could not be matched,
 as JSON (`pipeline.results` tells them apart).
@@ -23,9 +23,11 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.columns import ID_COLUMN, pack_columns
-from pubsub_cluster.pipeline.engine import Selection
-from pubsub_cluster.pipeline.match_worker import (
+from pubsub_cluster.pipeline.io.parquet_files import find_files
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, pack_columns
+from pubsub_cluster.pipeline.matching.engine import Selection
+from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan, deal_files
+from pubsub_cluster.pipeline.matching.task import (
     BUNDLE_COLUMN,
     JSON_COLUMN,
     Answer,
@@ -34,10 +36,13 @@ from pubsub_cluster.pipeline.match_worker import (
     match_slices,
 )
 from pubsub_cluster.pipeline.outputs import with_inputs
-from pubsub_cluster.pipeline.parquet_files import find_files
-from pubsub_cluster.pipeline.plan import Plan, choose_plan, deal_files
 from pubsub_cluster.pipeline.results import matches
-from pubsub_cluster.shm.layout_folder import MANIFEST_FILE, LayoutGeneration, open_folder, part_attributes
+from pubsub_cluster.shm.files.layout_folder import (
+    MANIFEST_FILE,
+    LayoutGeneration,
+    open_folder,
+    part_attributes,
+)
 
 
 def match(events: DataFrame, layout: str | Path, **options: Any) -> DataFrame:

@@ -16,8 +16,8 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakKeyDictionary
 
 from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.io.row_positions import has_scheme, local_path
 from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, COMPANIONS, SIGNATURES, STREAM, OutputKind
-from pubsub_cluster.pipeline.places import has_scheme, local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession

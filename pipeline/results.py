@@ -10,8 +10,8 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.io.row_positions import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
-from pubsub_cluster.pipeline.places import absolute
 
 REJECTS_TOLD_MAX = 1_000
 REJECT_TYPE = T.StructType(

@@ -26,8 +26,13 @@ from pyspark.sql.datasource import DataSource
 from pyspark.sql.types import StructType
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.source_reader import NotificationReader
-from pubsub_cluster.pipeline.source_writer import REFUSED, ClusterWriter, StreamClusterWriter, WriteOptions
+from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
+from pubsub_cluster.pipeline.streaming.source_writer import (
+    REFUSED,
+    ClusterWriter,
+    StreamClusterWriter,
+    WriteOptions,
+)
 
 FORMAT = "pubsub_cluster"
 TIMEOUT_S = 60.0

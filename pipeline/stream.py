@@ -2,10 +2,10 @@
 
 A micro-batch is matched on one generation of the layout folder, the one in force when it began, and its
 result goes to ``OUTPUT/batch_id=N``, in the place of what may be there. So a micro-batch that is replayed
-after a kill gives the same files (`pipeline.stream_records` has what it takes), and the table has every match
-once, whenever the stream was killed. ``spark.read.parquet(OUTPUT)`` reads it: the columns of `match_events`,
-and ``batch_id`` and ``outcome`` (``match`` or ``reject``) from the folders. While a stream runs, a reader may
-see a part of the newest micro-batch.
+after a kill gives the same files (`pipeline.streaming.records` has what it takes), and the table has every
+match once, whenever the stream was killed. ``spark.read.parquet(OUTPUT)`` reads it: the columns of
+`match_events`, and ``batch_id`` and ``outcome`` (``match`` or ``reject``) from the folders. While a stream
+runs, a reader may see a part of the newest micro-batch.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from pyspark.sql import functions as F
 from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.columns import ID_COLUMN
+from pubsub_cluster.pipeline.io.parquet_files import find_files
+from pubsub_cluster.pipeline.io.row_positions import absolute
 from pubsub_cluster.pipeline.match import match_events, match_found
-from pubsub_cluster.pipeline.match_worker import JSON_COLUMN
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
+from pubsub_cluster.pipeline.matching.task import JSON_COLUMN
 from pubsub_cluster.pipeline.outputs import check_stream_outputs, inputs_of, with_inputs
-from pubsub_cluster.pipeline.parquet_files import find_files
-from pubsub_cluster.pipeline.places import absolute
 from pubsub_cluster.pipeline.results import write_result
-from pubsub_cluster.pipeline.stream_files import arrived_files, stream_files
-from pubsub_cluster.pipeline.stream_records import REJECTS_RECORDED_MAX, begin_batch, write_batch
-from pubsub_cluster.shm.layout_folder import open_folder
+from pubsub_cluster.pipeline.streaming.files import arrived_files, stream_files
+from pubsub_cluster.pipeline.streaming.records import REJECTS_RECORDED_MAX, begin_batch, write_batch
+from pubsub_cluster.shm.files.layout_folder import open_folder
 
 QueryFailed = StreamingQueryException
 """What `StreamingQuery.awaitTermination` raises when the stream has ended with an error."""

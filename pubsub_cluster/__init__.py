@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from pubsub_cluster.cluster import Cluster
     from pubsub_cluster.embedded import Engine
     from pubsub_cluster.language.errors import PubSubError
-    from pubsub_cluster.language.python_form import any_attribute, attr
     from pubsub_cluster.language.schema import Attribute, Schema
+    from pubsub_cluster.language.syntax.python_form import any_attribute, attr
 
 __all__ = [
     "AsyncClient",
@@ -44,8 +44,8 @@ _HOMES = {
     "PubSubError": "language.errors",
     "Schema": "language.schema",
     "Subscription": "client",
-    "any_attribute": "language.python_form",
-    "attr": "language.python_form",
+    "any_attribute": "language.syntax.python_form",
+    "attr": "language.syntax.python_form",
 }
 
 

@@ -4,7 +4,8 @@ All live subscriptions by handle, all rows of the layout against the rows that i
 sample, everything that is told of a subscription, and what the matching engine answers for events that are
 made from the sample's constants, against a plain evaluation of the expressions as they were given.
 
-A process of its own, like the keeper (`coordinator.keeper`): ``python -m pubsub_cluster.verification``.
+A process of its own, like the keeper (`coordinator.maintenance.process`): ``python -m
+pubsub_cluster.verification``.
 """
 
 from __future__ import annotations
@@ -18,28 +19,28 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.client.publishing import payload_of
-from pubsub_cluster.coordinator.compaction import groups, live_changes
-from pubsub_cluster.coordinator.keeper import main as run_task
-from pubsub_cluster.coordinator.keeper import table
-from pubsub_cluster.coordinator.keeper_task import KeeperTask
-from pubsub_cluster.language.batch import check_payload
-from pubsub_cluster.language.compile import Compiler
+from pubsub_cluster.client.batches.encoding import payload_of
+from pubsub_cluster.coordinator.maintenance.process import main as run_task
+from pubsub_cluster.coordinator.maintenance.process import table
+from pubsub_cluster.coordinator.maintenance.task import KeeperTask
+from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
+from pubsub_cluster.language.compiler.from_json import Compiler
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.catalogue_rows import is_removed, window_of
-from pubsub_cluster.shm.change_groups import Change
-from pubsub_cluster.shm.layout import LAYOUT_INFO, attach_layout
-from pubsub_cluster.shm.lifeline import leave
-from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.index.layout import LAYOUT_INFO, attach_layout
+from pubsub_cluster.system.process import leave
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 
 EVENTS = 64
 EXAMPLES = 8

@@ -1,1 +1,4 @@
-"""See the module docstrings; docs/ARCHITECTURE.md has the map."""
+"""The data structures that processes share, in memory and in files.
+
+Start with `segments.columns`, then `catalogue`.
+"""

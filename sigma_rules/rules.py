@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
 from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.normalise import normalise
-from pubsub_cluster.language.wellformed import check_tree
+from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.sigma_rules.documents import Document, read_documents
 from pubsub_cluster.sigma_rules.logsources import LogSource, LogSources, default_logsources
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.shm.code_space import FIRST_NUMBER_LABEL
-from pubsub_cluster.tuner.configuration import Problem
+from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL
+from pubsub_cluster.tuner.model.configuration import Problem
 
 
 def make_problem(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 from hypothesis import strategies as st
 
-from pubsub_cluster.shm.layout import LayoutArrays
-from pubsub_cluster.tuner.configuration import BY_CELL, BY_LABEL, Configuration, TableSchema
+from pubsub_cluster.shm.index.layout import LayoutArrays
+from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL, Configuration, TableSchema
 
 TABLES_MAX = 6
 PARTS_MAX = 4

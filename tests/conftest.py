@@ -89,7 +89,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     with_clusters = any(item.get_closest_marker("cluster") for item in session.items)
     if (is_one_of_several or with_clusters) and not session.config.getoption("collectonly"):
         from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-        from pubsub_cluster.workers.engine import MatchEngine
+        from pubsub_cluster.workers.matching.engine import MatchEngine
 
         MatchEngine(CatalogueReader.of(CatalogueWriter.in_memory(1))).warm_up()
     gc.collect()

@@ -16,7 +16,7 @@ import zmq
 
 from pubsub_cluster.language.errors import DuplicateIdError, PubSubError, UnknownIdError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import (
+from pubsub_cluster.protocol.messages import (
     Buffer,
     Message,
     Op,
@@ -25,7 +25,7 @@ from pubsub_cluster.language.protocol import (
     parse_message,
     reply_frames,
 )
-from pubsub_cluster.language.together import REQUESTS_MAX
+from pubsub_cluster.protocol.multipart import REQUESTS_MAX
 
 Frames = list[Buffer]
 SILENT: Frames = []

@@ -13,20 +13,20 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.coordinator.compaction import live_changes
-from pubsub_cluster.coordinator.keeper_task import KeeperTask
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.snapshots import (
+from pubsub_cluster.coordinator.maintenance.task import KeeperTask
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.log_compaction import live_changes
+from pubsub_cluster.coordinator.storage.snapshots import (
     SnapshotFacts,
     newest_snapshot,
     write_snapshot,
 )
-from pubsub_cluster.coordinator.store import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_packed import pack_catalogue
-from pubsub_cluster.shm.change_groups import Change
+from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files.change_groups import Change
 
 SCHEMA = msgspec.json.encode(EMPTY_SCHEMA.to_json()).decode()
 GROUP = 50

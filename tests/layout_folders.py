@@ -10,9 +10,9 @@ from typing import Any
 import pyarrow as pa
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.fragments import COLUMNS, FragmentWriter, Written
-from pubsub_cluster.pipeline.parts import make_changes, make_part, place
-from pubsub_cluster.shm.layout_folder import LayoutGeneration, begin_generation, publish_generation
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, Written
+from pubsub_cluster.pipeline.build.parts import make_changes, make_part, place
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, begin_generation, publish_generation
 
 Row = dict[str, Any]
 

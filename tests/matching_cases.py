@@ -12,9 +12,8 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from pubsub_cluster.language.json_form import expression_from_json
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.raw_batch import (
     AttributeEntries,
     BooleanEntries,
@@ -23,9 +22,10 @@ from pubsub_cluster.language.raw_batch import (
     TextEntries,
 )
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.workers.engine import MatchResult
+from pubsub_cluster.workers.matching.engine import MatchResult
 
 
 def raw_batch(events: Sequence[Mapping[str, tuple[object, ...]]]) -> RawBatch:

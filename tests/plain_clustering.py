@@ -1,4 +1,5 @@
-"""What `tuner.clustering` and `tuner.dynamic` keep in columns, worked out plainly from who lies where."""
+"""What `tuner.planner.clustering` and `tuner.planner.dynamic` keep in columns, worked out plainly from who
+lies where."""
 
 from __future__ import annotations
 
@@ -8,8 +9,8 @@ from collections import Counter
 
 import numpy as np
 
-from pubsub_cluster.tuner.clustering import FREE, Clustering
-from pubsub_cluster.tuner.dynamic import DynamicClustering
+from pubsub_cluster.tuner.planner.clustering import FREE, Clustering
+from pubsub_cluster.tuner.planner.dynamic import DynamicClustering
 
 DOMAIN = 3
 

@@ -9,16 +9,16 @@ import random
 import time
 from itertools import accumulate
 
-from pubsub_cluster.language.batch import Payload, decode_payload, event_values
-from pubsub_cluster.language.decode_rows import decode_event
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.payload import pack_event
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.workers.batch import EventBatch
-from pubsub_cluster.workers.names import NameTable
-from pubsub_cluster.workers.scanner import Scanner
+from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch.decode_rows import decode_event
+from pubsub_cluster.protocol.batch.payload import pack_event
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.events.scanner import Scanner
 
 KEYS = [
     "a",

@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.sigma_rules.events import normalise
 from pubsub_cluster.sigma_rules.rules import Rule, RuleSet, load_rules
 

@@ -25,7 +25,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.wellformed import WITH_LIST, WITH_ORDER
+from pubsub_cluster.language.syntax.wellformed import WITH_LIST, WITH_ORDER
 
 NAMES = ("a", "b", "c", "d.e", "naïve", "in")
 BOOLEANS = (False, True)

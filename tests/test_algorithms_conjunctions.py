@@ -25,9 +25,9 @@ from pubsub_cluster.algorithms.conjunctions import (
 from pubsub_cluster.algorithms.dimensions import Dimensions
 from pubsub_cluster.algorithms.naive import Naive
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 LT, LE, EQ, NE, GE, GT = Comparison
 

@@ -32,10 +32,10 @@ from pubsub_cluster.language.errors import (
 )
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.wellformed import check_tree
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 
 HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None

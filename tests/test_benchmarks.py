@@ -25,9 +25,9 @@ from pubsub_cluster.benchmarks.workloads import WORKLOADS, draw
 from pubsub_cluster.benchmarks.workloads.drift import DRIFTS
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules, matching
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.tuner.builder import build_layout
 
 SMALL = {"many-clauses": 3, "all-match": 50}

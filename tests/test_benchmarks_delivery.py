@@ -7,8 +7,8 @@ import numpy as np
 from pubsub_cluster.benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
 from pubsub_cluster.benchmarks.workloads.rules import matching
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.coordinator.delivery.distribution import Rule
-from pubsub_cluster.tuner.groups import GroupOptions
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Rule
+from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
 STOCK = Stock(subscriptions=600, receivers=30)
 EVENTS = 40

@@ -13,19 +13,19 @@ from strategies import cases
 
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.code_space import CodeSpaces
-from pubsub_cluster.shm.layout import LayoutArrays, attach_layout, layout_lengths, move_layout
-from pubsub_cluster.shm.segment import current_owner
+from pubsub_cluster.shm.index import blob as form
+from pubsub_cluster.shm.index.code_space import CodeSpaces
+from pubsub_cluster.shm.index.layout import LayoutArrays, attach_layout, layout_lengths, move_layout
+from pubsub_cluster.shm.segments.segment import current_owner
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.clusters import CLUSTER_ENTRIES_MAX
-from pubsub_cluster.tuner.configuration import EMPTY_CONFIGURATION
-from pubsub_cluster.tuner.predicates import SPREAD_MAX
-from pubsub_cluster.tuner.statistics import EventSample, encode_entries
-from pubsub_cluster.workers.encoder import Encoder
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.tuner.model.configuration import EMPTY_CONFIGURATION
+from pubsub_cluster.tuner.model.predicates import SPREAD_MAX
+from pubsub_cluster.tuner.packing.clusters import CLUSTER_ENTRIES_MAX
+from pubsub_cluster.tuner.statistics.selectivity import EventSample, encode_entries
+from pubsub_cluster.workers.encoding.encoder import Encoder
 from pubsub_cluster.workers.kernels.reference_match import unpack_sections
-from pubsub_cluster.workers.text_bits import TextBits
+from pubsub_cluster.workers.matching.engine import MatchEngine
+from pubsub_cluster.workers.strings.bits import TextBits
 
 
 def eq(name: str, value: object) -> dict[str, object]:

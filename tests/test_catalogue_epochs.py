@@ -12,18 +12,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import DuplicateIdError, LimitError
-from pubsub_cluster.language.json_form import expression_to_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.shm import catalogue_move, catalogue_rows
+from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
-from pubsub_cluster.shm.catalogue_copy import GONE, Renumbered, copy_live_rows
-from pubsub_cluster.shm.catalogue_move import CatalogueMove, Copy
-from pubsub_cluster.shm.catalogue_rows import is_removed, window_of
-from pubsub_cluster.shm.catalogue_store import CatalogueStore
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.catalogue import cutover as catalogue_move
+from pubsub_cluster.shm.catalogue import rows as catalogue_rows
+from pubsub_cluster.shm.catalogue.copy import GONE, Renumbered, copy_live_rows
+from pubsub_cluster.shm.catalogue.cutover import CatalogueMove, Copy
+from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
+from pubsub_cluster.shm.catalogue.store import CatalogueStore
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from tests.strategies import expressions
 from tests.test_shm_catalogue import forms, meaning
 

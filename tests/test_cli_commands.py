@@ -156,7 +156,7 @@ def test_socket_file_of_a_dead_cluster_counts_as_none(tmp_path: Path) -> None:
 
 
 def test_interrupt_is_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
-    from pubsub_cluster.cli import doctor_checks
+    from pubsub_cluster.cli.cluster import doctor_checks
 
     def interrupted(data_dir: Path) -> None:
         raise KeyboardInterrupt
@@ -284,8 +284,8 @@ def test_a_background_start_that_is_interrupted_leaves_nothing(
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("pubsub_cluster.cli.start.subprocess.Popen", Recorded)
-    monkeypatch.setattr("pubsub_cluster.cli.start.select.select", interrupted)
+    monkeypatch.setattr("pubsub_cluster.cli.cluster.start.subprocess.Popen", Recorded)
+    monkeypatch.setattr("pubsub_cluster.cli.cluster.start.select.select", interrupted)
     result = CliRunner().invoke(cli, ["start", "--detach", "--data", str(tmp_path / "data")])
     assert result.exit_code == 130
     assert children[0].wait(timeout=60) == -signal.SIGTERM

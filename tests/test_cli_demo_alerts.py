@@ -9,8 +9,8 @@ from demo_flights import invented_flights
 
 from pubsub_cluster.benchmarks.flights import parts
 from pubsub_cluster.benchmarks.flights.alerts import KINDS, Alert, draw_alerts
-from pubsub_cluster.language.json_form import expression_from_json
-from pubsub_cluster.language.normalise import normalise
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 FLIGHTS = invented_flights()
 

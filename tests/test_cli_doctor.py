@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.cli import doctor_checks as checks
+from pubsub_cluster.cli.cluster import doctor_checks as checks
 from pubsub_cluster.cli.main import cli
 
 

@@ -12,10 +12,11 @@ from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.cli import explain_sources
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.cli.rules import explain_sources
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.explain import (
+from pubsub_cluster.language.expression import And, Or
+from pubsub_cluster.language.reference.explain import (
     Explained,
     atom_line,
     explain,
@@ -24,9 +25,8 @@ from pubsub_cluster.language.explain import (
     nearest,
     tree_lines,
 )
-from pubsub_cluster.language.expression import And, Or
-from pubsub_cluster.language.naive import holds
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.language.syntax.text_form import parse_text
 from tests import strategies
 
 EVENT = {"channel": "s", "n": 3, "path": "C:\\a.exe", "tags": ["x", "y"]}

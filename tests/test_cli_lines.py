@@ -14,11 +14,11 @@ from click.testing import CliRunner
 from fake_cluster import FakeCluster, Frames
 from test_cli_load import RecordingClient
 
+from pubsub_cluster.cli.data.publish import read_batches
 from pubsub_cluster.cli.lines import read_lines, size_bytes_of
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.publish import read_batches
 from pubsub_cluster.language.errors import EventError, PoisonBatchError
-from pubsub_cluster.language.protocol import Message, Op, error_frames
+from pubsub_cluster.protocol.messages import Message, Op, error_frames
 
 MARK = b"\xef\xbb\xbf"
 PIPE_S_MAX = 30.0

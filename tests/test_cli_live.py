@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from clusters import wait_until
 
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.prometheus import METRICS, WORKER_METRICS
+from pubsub_cluster.cli.output.prometheus import METRICS, WORKER_METRICS
 
 ROOT = Path(__file__).resolve().parent.parent
 TIMEOUT_S = 60.0

@@ -15,11 +15,11 @@ from click.testing import CliRunner
 from fake_cluster import FakeCluster
 from test_language_subscription_lines import plainly
 
-from pubsub_cluster.cli import load as load_module
-from pubsub_cluster.cli.listing import described
-from pubsub_cluster.cli.load import load_lines
+from pubsub_cluster.cli.data import load as load_module
+from pubsub_cluster.cli.data.listing import described
+from pubsub_cluster.cli.data.load import load_lines
+from pubsub_cluster.cli.data.publish import read_batches
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.publish import read_batches
 from pubsub_cluster.client import Client, Subscription
 from pubsub_cluster.language.errors import (
     DuplicateIdError,

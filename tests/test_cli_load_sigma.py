@@ -16,9 +16,9 @@ from sigma_cases import RULE_ID, rule_text
 from test_cli_load import RecordingClient
 
 from pubsub_cluster.cli import common
-from pubsub_cluster.cli.explain_sources import sigma_form
+from pubsub_cluster.cli.data.publish import normalised_lines
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.publish import normalised_lines
+from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.client import Subscription
 from pubsub_cluster.language.errors import EventError, PubSubError
 from pubsub_cluster.sigma_rules.events import normalise

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.workers.compile_progress import PREFIX, PROGRESS_VARIABLE
-from pubsub_cluster.workers.kernel_store import CACHE_VARIABLE
+from pubsub_cluster.workers.compilation.progress import PREFIX, PROGRESS_VARIABLE
+from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE
 
 ROOT = Path(__file__).parent.parent
 CLI = ("-m", "pubsub_cluster.cli")
@@ -88,7 +88,7 @@ def test_nothing_compiles_afterwards(cache: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache / "fallback"))
     (cache / "kernels").chmod(0o555)
     before = set(cache.rglob("*.nbc"))
-    for arguments in (("-c", USE_EVERYTHING), ("-m", "pubsub_cluster.workers.measure_process")):
+    for arguments in (("-c", USE_EVERYTHING), ("-m", "pubsub_cluster.workers.calibration.process")):
         done = python(*arguments, cache=cache)
         assert set(cache.rglob("*.nbc")) == before
         assert done.returncode == 0 and PREFIX not in done.stderr, done.stderr

@@ -6,9 +6,10 @@ import pytest
 from rich.cells import cell_len
 from rich.console import Console
 
-from pubsub_cluster.cli import render, tune
-from pubsub_cluster.cli.progress import Progress
-from pubsub_cluster.cli.status import page
+from pubsub_cluster.cli.cluster import tune
+from pubsub_cluster.cli.cluster.status import page
+from pubsub_cluster.cli.output import render
+from pubsub_cluster.cli.output.progress import Progress
 
 
 @pytest.mark.parametrize(

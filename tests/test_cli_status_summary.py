@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.cli.status_summary import health, summary
+from pubsub_cluster.cli.cluster.status_summary import health, summary
 
 
 def workers(*ready: bool) -> list[dict[str, Any]]:

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.client.connection import NOTHING, RESENDS_MAX, Connection, Instructions, Request
-from pubsub_cluster.client.watch import GREETED_SHARE, HEARTBEAT_S, Watch
+from pubsub_cluster.client.transport.connection import NOTHING, RESENDS_MAX, Connection, Instructions, Request
+from pubsub_cluster.client.transport.heartbeat import GREETED_SHARE, HEARTBEAT_S, Watch
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, ReplyTimeoutError
-from pubsub_cluster.language.protocol import Buffer, Op, error_frames, parse_message, reply_frames
+from pubsub_cluster.protocol.messages import Buffer, Op, error_frames, parse_message, reply_frames
 
 SILENCE_S = 2.0
 

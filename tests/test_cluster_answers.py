@@ -15,9 +15,9 @@ from vectors import load_vectors, run_vector
 
 from pubsub_cluster import Attribute, Client, Cluster, Schema
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.json_form import expression_to_json
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.syntax.json_form import expression_to_json
 
 pytestmark = pytest.mark.cluster
 SERIAL = itertools.count()

@@ -20,11 +20,11 @@ from clusters import wait_until
 from test_cluster_requests import publish_header, raw_request
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.coordinator.delivery.desk import DeliveryDesk
-from pubsub_cluster.coordinator.delivery.listeners import LISTENERS_MAX
+from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.notifications.listeners import LISTENERS_MAX
 from pubsub_cluster.language.errors import LimitError, PubSubError, StartError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.protocol import MAGIC
+from pubsub_cluster.protocol.messages import MAGIC
 
 pytestmark = pytest.mark.cluster
 

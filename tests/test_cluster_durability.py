@@ -11,9 +11,9 @@ import pytest
 from clusters import wait_until
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.coordinator.store import STORE_FILE
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.shm.owner import SHM_DIRECTORY
+from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 
 KEEPER_WAIT_S_MAX = 180.0  # it has the lowest priority of all
 pytestmark = pytest.mark.cluster

@@ -15,7 +15,7 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.benchmarks import systems
 from pubsub_cluster.language.errors import ExpressionError, ProtocolError
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 pytestmark = pytest.mark.cluster
 

@@ -17,7 +17,7 @@ from clusters import next_generation, wait_until
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.shm.owner import list_segments, parse_name
+from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 
 pytestmark = pytest.mark.cluster
 TURNS, TUNER_DIES, WORKER_DIES = 90, 30, 60

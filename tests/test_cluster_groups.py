@@ -18,10 +18,10 @@ from clusters import stopped, wait_until
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.client import session
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.client.calls import _matches
+from pubsub_cluster.client.operations.calls import _matches
 from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.protocol import Op
+from pubsub_cluster.protocol.messages import Op
 
 pytestmark = pytest.mark.cluster
 EVENTS = 24

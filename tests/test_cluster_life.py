@@ -17,11 +17,11 @@ import pytest
 from clusters import next_generation, wait_until
 
 from pubsub_cluster import Attribute, Client, Cluster, Schema, attr
-from pubsub_cluster.coordinator.backend import WORKER_NICENESS
 from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.transport.backend import WORKER_NICENESS
 from pubsub_cluster.language.errors import StartError, StoreError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.shm.owner import list_segments
+from pubsub_cluster.shm.segments.owner import list_segments
 
 pytestmark = pytest.mark.cluster
 EVENTS_PER_BATCH = 200

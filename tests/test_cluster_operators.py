@@ -14,7 +14,7 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.protocol import Op
+from pubsub_cluster.protocol.messages import Op
 
 pytestmark = pytest.mark.cluster
 

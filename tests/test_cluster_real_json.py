@@ -7,8 +7,8 @@ import pytest
 
 from pubsub_cluster import Cluster, Engine
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.naive import compile_expression
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 pytestmark = pytest.mark.cluster
 

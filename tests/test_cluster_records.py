@@ -18,8 +18,11 @@ import pytest
 
 from pubsub_cluster import AsyncClient, Client, Cluster
 from pubsub_cluster.client import Listener, Notification
-from pubsub_cluster.coordinator.delivery.broadcast import MESSAGE_SIZE_BYTES_MAX, QUEUED_MESSAGES_MAX
-from pubsub_cluster.coordinator.unread import PEER_SIZE_BYTES_MAX
+from pubsub_cluster.coordinator.delivery.multicast.broadcast import (
+    MESSAGE_SIZE_BYTES_MAX,
+    QUEUED_MESSAGES_MAX,
+)
+from pubsub_cluster.coordinator.transport.send_backlog import PEER_SIZE_BYTES_MAX
 
 OWNERS = 12
 FEW = 6

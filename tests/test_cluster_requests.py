@@ -23,7 +23,7 @@ from pubsub_cluster.language.errors import (
     UnknownIdError,
 )
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.protocol import MAGIC
+from pubsub_cluster.protocol.messages import MAGIC
 
 pytestmark = pytest.mark.cluster
 LIMITS = Limits(matches_per_batch_max=3_000, events_per_batch_max=2_000, subscriptions_per_request_max=500)

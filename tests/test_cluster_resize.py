@@ -12,10 +12,10 @@ from clusters import WAIT_S_MAX, wait_until
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.coordinator.backend import WORKER_NICENESS
+from pubsub_cluster.coordinator.transport.backend import WORKER_NICENESS
 from pubsub_cluster.language.errors import ClusterError, LimitError, ProtocolError
-from pubsub_cluster.language.protocol import Op
-from pubsub_cluster.shm.owner import list_segments, parse_name
+from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 
 pytestmark = pytest.mark.cluster
 SHAPES = ((2, 2), (1, 1))

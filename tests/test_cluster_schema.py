@@ -14,9 +14,9 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.language.errors import CallerError, ProtocolError, SchemaConflictError, StartError
-from pubsub_cluster.language.protocol import Op
 from pubsub_cluster.language.schema import Attribute, Domain, DomainKind, Schema
-from pubsub_cluster.language.schema_rules import is_extension
+from pubsub_cluster.language.schema.extensions import is_extension
+from pubsub_cluster.protocol.messages import Op
 
 pytestmark = pytest.mark.cluster
 GIVEN = Schema.from_json(

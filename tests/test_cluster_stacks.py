@@ -11,7 +11,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.client import AsyncClient, Client
-from pubsub_cluster.client.stacks import PARTS_IN_FLIGHT, STACK_VALUES_MAX
+from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, STACK_VALUES_MAX
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Attribute, Schema

@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator import adopting
-from pubsub_cluster.coordinator.adopting import open_store
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.snapshots import newest_snapshot
-from pubsub_cluster.coordinator.store import ChangeStore
+from pubsub_cluster.coordinator.maintenance import layout_import as adopting
+from pubsub_cluster.coordinator.maintenance.layout_import import open_store
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
-from pubsub_cluster.shm import layout_folder
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files import layout_folder
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from layout_folders import build_folder

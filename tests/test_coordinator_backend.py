@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator import children
-from pubsub_cluster.coordinator.backend import RETAINER, SPAWN_AGAIN_S, TUNER, Backend
-from pubsub_cluster.coordinator.children import Child
+from pubsub_cluster.coordinator.transport.backend import RETAINER, SPAWN_AGAIN_S, TUNER, Backend
+from pubsub_cluster.system import child_process as children
+from pubsub_cluster.system.child_process import Child
 
 
 class Process(subprocess.Popen[bytes]):

@@ -7,18 +7,18 @@ from typing import Any
 import pytest
 from test_coordinator_registry import EXPR, content, new_registry
 
-from pubsub_cluster.coordinator import changes
-from pubsub_cluster.coordinator.changes import (
+from pubsub_cluster.coordinator.storage.change_log import Committed
+from pubsub_cluster.coordinator.subscriptions import change_queue as changes
+from pubsub_cluster.coordinator.subscriptions.change_queue import (
     REQUESTS_PER_CONNECTION_MAX,
     SLICE_ITEMS_LEAST,
     SLICE_ITEMS_MOST,
     SLICE_S,
     ChangeDesk,
 )
-from pubsub_cluster.coordinator.store import Committed
 from pubsub_cluster.language.errors import BusyError, DuplicateIdError, StoreError
-from pubsub_cluster.language.protocol import Op
-from pubsub_cluster.shm.change_groups import Change
+from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.shm.files.change_groups import Change
 
 
 class StoppedStore:

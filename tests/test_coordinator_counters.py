@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.delivery import counters as module
-from pubsub_cluster.coordinator.delivery import match_counters
-from pubsub_cluster.coordinator.delivery.counters import SentCounters
-from pubsub_cluster.coordinator.delivery.match_counters import MatchCounters
+from pubsub_cluster.coordinator.notifications import delivery_counters as module
+from pubsub_cluster.coordinator.notifications import match_counters
+from pubsub_cluster.coordinator.notifications.delivery_counters import SentCounters
+from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 
 PLACES = 8
 

@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.delivery import listeners as listeners_module
-from pubsub_cluster.coordinator.delivery.desk import NOTIFIED_SIZE_BYTES_MAX, DeliveryDesk
-from pubsub_cluster.coordinator.delivery.listeners import NOBODY, Listeners
-from pubsub_cluster.coordinator.delivery.multicast import record_columns
-from pubsub_cluster.coordinator.delivery.told import Told, tell
-from pubsub_cluster.coordinator.merge import Merged
+from pubsub_cluster.coordinator.delivery.dispatcher import NOTIFIED_SIZE_BYTES_MAX, DeliveryDesk
+from pubsub_cluster.coordinator.delivery.multicast.sender import record_columns
+from pubsub_cluster.coordinator.notifications import listeners as listeners_module
+from pubsub_cluster.coordinator.notifications.listeners import NOBODY, Listeners
+from pubsub_cluster.coordinator.notifications.notifications import Told, tell
+from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.language.errors import BusyError
 
 OWNERS = 6

@@ -19,21 +19,23 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.client.blocking import each
 from pubsub_cluster.client.catalogue import CatalogueCalls
-from pubsub_cluster.coordinator import describing, handle_order, row_versions, store
-from pubsub_cluster.coordinator.describing import describe, list_page
-from pubsub_cluster.coordinator.handle_order import HandleOrder
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.row_versions import RowVersions
-from pubsub_cluster.coordinator.store import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.handlers import describe as describing
+from pubsub_cluster.coordinator.handlers.describe import describe, list_page
+from pubsub_cluster.coordinator.storage import change_log as store
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.subscriptions import handle_order, row_versions
+from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
 from pubsub_cluster.language.errors import ProtocolError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import DESCRIBED_EXPRESSIONS_MAX, Op
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX, Op
 from pubsub_cluster.shm.catalogue import CatalogueWriter
-from pubsub_cluster.shm.catalogue_copy import copy_live_rows
-from pubsub_cluster.shm.catalogue_move import Copy
-from pubsub_cluster.shm.catalogue_store import CatalogueStore
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.catalogue.copy import copy_live_rows
+from pubsub_cluster.shm.catalogue.cutover import Copy
+from pubsub_cluster.shm.catalogue.store import CatalogueStore
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 
 def plain(value: Any) -> Any:

@@ -15,13 +15,15 @@ import orjson
 import pytest
 from collaborators import with_only
 
-from pubsub_cluster.coordinator.delivery import durable, outbox_store, pusher
-from pubsub_cluster.coordinator.delivery.bounds import Bounds
-from pubsub_cluster.coordinator.delivery.desk import DeliveryDesk
-from pubsub_cluster.coordinator.delivery.durable import DurableDesk
-from pubsub_cluster.coordinator.delivery.outbox_records import Body, Entry
-from pubsub_cluster.coordinator.delivery.outbox_store import OUTBOX_FILE, OutboxStore
-from pubsub_cluster.coordinator.publishing import PublishDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.durable import outbox_store
+from pubsub_cluster.coordinator.delivery.durable import sender as pusher
+from pubsub_cluster.coordinator.delivery.durable import service as durable
+from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.service import DurableDesk
+from pubsub_cluster.coordinator.handlers.publish import PublishDesk
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.coordinator.folding import DELTA_ROWS_MIN, FoldPolicy
+from pubsub_cluster.coordinator.tuning.rebuild_policy import DELTA_ROWS_MIN, FoldPolicy
 
 
 def built(rows: int, sample: int = 0) -> FoldPolicy:

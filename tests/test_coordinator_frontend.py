@@ -9,12 +9,12 @@ import pytest
 import zmq
 from clusters import wait_until
 
-from pubsub_cluster.coordinator import frontend as module
-from pubsub_cluster.coordinator.frontend import MESSAGES_PER_TURN, TURN_S, Frontend
+from pubsub_cluster.coordinator.transport import frontend as module
+from pubsub_cluster.coordinator.transport.frontend import MESSAGES_PER_TURN, TURN_S, Frontend
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import Message, Op, PublishRequest, request_frames
-from pubsub_cluster.language.together import REQUESTS, together
+from pubsub_cluster.protocol.messages import Message, Op, PublishRequest, request_frames
+from pubsub_cluster.protocol.multipart import REQUESTS, together
 
 
 @pytest.mark.parametrize(("work_s", "expected"), [(0.0, 9), (TURN_S / 4, 4), (10.0, 1)])

@@ -11,15 +11,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator import forms as forms_module
-from pubsub_cluster.coordinator import intake
-from pubsub_cluster.coordinator.forms import Form, Forms
-from pubsub_cluster.coordinator.intake import Intake, Publication, joined
-from pubsub_cluster.coordinator.merge import Merged, Parts
-from pubsub_cluster.language.batch import check_payload, payload_from_dicts, payload_from_json
+from pubsub_cluster.coordinator.events import batch_headers as forms_module
+from pubsub_cluster.coordinator.events import publish_queue as intake
+from pubsub_cluster.coordinator.events.batch_headers import Form, Forms
+from pubsub_cluster.coordinator.events.publish_queue import Intake, Publication, joined
+from pubsub_cluster.coordinator.notifications.shard_merge import Merged, Parts
 from pubsub_cluster.language.errors import BusyError, CallerError, LimitError, ProtocolError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import Answer
+from pubsub_cluster.protocol.batch import check_payload, payload_from_dicts, payload_from_json
+from pubsub_cluster.protocol.messages import Answer
 
 SIZE_BYTES_MAX = DEFAULT_LIMITS.batch_size_bytes_max
 

@@ -9,17 +9,17 @@ import pytest
 from kept_catalogue import change_at_random, contents, new_registry, replayed, table, task_for
 
 from pubsub_cluster import verification
-from pubsub_cluster.coordinator import keeper
-from pubsub_cluster.coordinator.backup import prepare_restore, write_backup
-from pubsub_cluster.coordinator.compaction import LiveChanges, live_changes
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.snapshots import RESTORE_FILE
-from pubsub_cluster.coordinator.store import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.maintenance import process as keeper
+from pubsub_cluster.coordinator.maintenance.backup import prepare_restore, write_backup
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, live_changes
+from pubsub_cluster.coordinator.storage.snapshots import RESTORE_FILE
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueWriter
-from pubsub_cluster.shm.owner import current_owner
+from pubsub_cluster.shm.segments.owner import current_owner
 
 CHANGES = 1_500
 
@@ -65,9 +65,11 @@ def test_a_backup_that_does_not_fit_into_shared_memory_is_refused(
     with table(tmp_path) as connection:
         found = live_changes(connection, tmp_path / STORE_FILE, registry.version)
         write_backup(connection, task_for(tmp_path, registry, path), found)
-    monkeypatch.setattr("pubsub_cluster.coordinator.backup.SHM_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr("pubsub_cluster.coordinator.maintenance.backup.SHM_DIRECTORY", str(tmp_path))
     free_bytes: list[int | None] = [4_096]
-    monkeypatch.setattr("pubsub_cluster.coordinator.backup.free_shared_bytes", lambda: free_bytes[0])
+    monkeypatch.setattr(
+        "pubsub_cluster.coordinator.maintenance.backup.free_shared_bytes", lambda: free_bytes[0]
+    )
     with pytest.raises(StoreError, match="no room in /dev/shm"):
         prepare_restore(task_for(tmp_path, registry, path, catalogue=present.name))
     assert not (tmp_path / RESTORE_FILE).exists()

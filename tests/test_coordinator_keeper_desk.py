@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from collaborators import with_only
 
-from pubsub_cluster.coordinator.keeping import ATTEMPTS_MAX, Job, KeeperDesk
-from pubsub_cluster.coordinator.store import ChangeStore
+from pubsub_cluster.coordinator.maintenance.jobs import ATTEMPTS_MAX, Job, KeeperDesk
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 

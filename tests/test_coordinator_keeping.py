@@ -22,11 +22,11 @@ from kept_catalogue import (
     task_for,
 )
 
-from pubsub_cluster.coordinator import compaction
-from pubsub_cluster.coordinator.backup import exchange, prepare_restore, write_backup
-from pubsub_cluster.coordinator.compaction import compact, live_changes
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.snapshots import (
+from pubsub_cluster.coordinator.maintenance.backup import exchange, prepare_restore, write_backup
+from pubsub_cluster.coordinator.storage import log_compaction as compaction
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.log_compaction import compact, live_changes
+from pubsub_cluster.coordinator.storage.snapshots import (
     RESTORE_FILE,
     SNAPSHOT_DIR,
     SnapshotFacts,
@@ -35,15 +35,15 @@ from pubsub_cluster.coordinator.snapshots import (
     remove_foreign,
     write_snapshot,
 )
-from pubsub_cluster.coordinator.store import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.schema_rules import extended
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.schema.extensions import extended
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import CatalogueWriter
-from pubsub_cluster.shm.catalogue_packed import pack_catalogue
-from pubsub_cluster.shm.packed_file import PACKED_FORMAT, PackedWriter, opened
+from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files.packed_file import PACKED_FORMAT, PackedWriter, opened
 from pubsub_cluster.verification import _values
 
 FIRST, LATER = 1_500, 500  # changes before the snapshot and after it
@@ -300,7 +300,7 @@ import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
 from kept_catalogue import replayed, snapshot_of
-from pubsub_cluster.coordinator.store import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
 data_dir = Path(sys.argv[1])
 snapshot_of(replayed(data_dir), ChangeStore(data_dir, "full"), data_dir)
 """
@@ -309,7 +309,7 @@ import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
 from kept_catalogue import replayed, task_for
-from pubsub_cluster.coordinator.backup import exchange, prepare_restore
+from pubsub_cluster.coordinator.maintenance.backup import exchange, prepare_restore
 data_dir = Path(sys.argv[1])
 registry = replayed(data_dir)
 prepared = prepare_restore(task_for(data_dir, registry, Path(sys.argv[3])))

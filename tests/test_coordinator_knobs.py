@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.cli.tune import settings_in_words
-from pubsub_cluster.coordinator import knobs
+from pubsub_cluster.cli.cluster.tune import settings_in_words
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.distribution import Rule
-from pubsub_cluster.coordinator.delivery.groups import GROUPS_DEFAULT
-from pubsub_cluster.coordinator.knobs import Knobs
-from pubsub_cluster.coordinator.settings_file import SETTINGS_FILE
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Rule
+from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
+from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
+from pubsub_cluster.coordinator.tuning import settings as knobs
+from pubsub_cluster.coordinator.tuning.settings import Knobs
 from pubsub_cluster.language.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.tuner.messages import FrozenTable, Tune
 

@@ -9,7 +9,7 @@ import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.merge import ShardPage, match_counts, merge_pages
+from pubsub_cluster.coordinator.notifications.shard_merge import ShardPage, match_counts, merge_pages
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator.observations import LayoutReports
+from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
 from pubsub_cluster.workers.messages import Observed
 
 CONSTANTS = {"probe_ns": 10.0, "cluster_ns": 20.0, "entry_ns": 2.0}

@@ -10,14 +10,15 @@ from typing import Any
 import orjson
 import pytest
 
-from pubsub_cluster.coordinator import changes, origins
-from pubsub_cluster.coordinator.changes import ChangeDesk
-from pubsub_cluster.coordinator.origins import Recalled
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.store import ChangeStore
+from pubsub_cluster.coordinator.storage import request_origins as origins
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.request_origins import Recalled
+from pubsub_cluster.coordinator.subscriptions import change_queue as changes
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeDesk
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import Op
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 
 NOT = {"not": {"attr": "b", "op": "=", "value": 1}}

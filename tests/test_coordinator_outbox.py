@@ -10,9 +10,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from pubsub_cluster.coordinator.delivery.bounds import Bounds
-from pubsub_cluster.coordinator.delivery.outbox import Outbox, Settled, Staged, StoredShare
-from pubsub_cluster.coordinator.delivery.receivers import Receiver, StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Settled, Staged, StoredShare
+from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from pubsub_cluster.language.errors import LimitError, ProtocolError
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")

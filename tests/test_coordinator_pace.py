@@ -7,15 +7,17 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator import changes, epochs, pace
-from pubsub_cluster.coordinator.changes import ChangeDesk
-from pubsub_cluster.coordinator.epochs import LEFTOVERS, EpochDesk
-from pubsub_cluster.coordinator.pace import REST_S_MAX, Pace
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.store import Committed
+from pubsub_cluster.coordinator import throttle as pace
+from pubsub_cluster.coordinator.storage.change_log import Committed
+from pubsub_cluster.coordinator.subscriptions import change_queue as changes
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeDesk
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.throttle import REST_S_MAX, Pace
+from pubsub_cluster.coordinator.tuning import catalogue_compaction as epochs
+from pubsub_cluster.coordinator.tuning.catalogue_compaction import LEFTOVERS, EpochDesk
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import Op
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pubsub_cluster.coordinator.refusal_log import INTERVAL_S, RefusalLog
+from pubsub_cluster.coordinator.transport.refusal_log import INTERVAL_S, RefusalLog
 
 
 def test_a_flood_takes_one_line_per_interval(caplog: pytest.LogCaptureFixture) -> None:

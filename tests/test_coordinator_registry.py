@@ -10,11 +10,10 @@ import msgspec
 import orjson
 import pytest
 
-from pubsub_cluster.coordinator import registry as registry_module
-from pubsub_cluster.coordinator.describing import describe
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.store import ChangeStore
-from pubsub_cluster.language.change_items import parse_change
+from pubsub_cluster.coordinator.handlers.describe import describe
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.subscriptions import registry as registry_module
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import (
     DuplicateIdError,
     ExpressionError,
@@ -26,13 +25,14 @@ from pubsub_cluster.language.errors import (
     WindowError,
 )
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.protocol import MAGIC, Op
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.change_items import parse_change
+from pubsub_cluster.protocol.messages import MAGIC, Op
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_rows import window_of
-from pubsub_cluster.shm.catalogue_store import _SYMBOLS
-from pubsub_cluster.shm.change_groups import Change
-from pubsub_cluster.shm.column_plan import length_in
+from pubsub_cluster.shm.catalogue.rows import window_of
+from pubsub_cluster.shm.catalogue.store import _SYMBOLS
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.segments.column_plan import length_in
 
 ITEMS: list[Any] = [
     {

@@ -9,8 +9,8 @@ import pytest
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.resources import WORKER_SOCKET_NAME, Resources
 from pubsub_cluster.language.errors import SegmentError
-from pubsub_cluster.language.paths import CLIENT_SOCKET_NAME, RECORDS_SOCKET_NAME
-from pubsub_cluster.shm.owner import list_segments, unlink_segment
+from pubsub_cluster.protocol.paths import CLIENT_SOCKET_NAME, RECORDS_SOCKET_NAME
+from pubsub_cluster.shm.segments.owner import list_segments, unlink_segment
 
 
 @pytest.mark.parametrize("which", ["catalogue", "slab", "counters", "results"])

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from collaborators import with_only
 
-from pubsub_cluster.coordinator import running
+from pubsub_cluster.coordinator import lifecycle as running
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.keeping import KeeperDesk
-from pubsub_cluster.coordinator.runtime import AGAIN
+from pubsub_cluster.coordinator.maintenance.jobs import KeeperDesk
+from pubsub_cluster.coordinator.server import AGAIN
 from pubsub_cluster.language.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 
@@ -107,7 +107,7 @@ def test_a_start_that_does_not_fit_says_what_is_too_small(
 
         def __exit__(self, *_: object) -> None: ...
 
-    monkeypatch.setattr("pubsub_cluster.coordinator.keeping.newest_snapshot", Newest)
+    monkeypatch.setattr("pubsub_cluster.coordinator.maintenance.jobs.newest_snapshot", Newest)
     with pytest.raises(StartError) as caught:
         keeper.recover(lambda: True)
     assert caught.value.remedy.startswith(remedy)

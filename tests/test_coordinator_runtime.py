@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator.answers import Reply
-from pubsub_cluster.coordinator.runtime import Coordinator
-from pubsub_cluster.language.protocol import Message, parse_message
+from pubsub_cluster.coordinator.server import Coordinator
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.protocol.messages import Message, parse_message
 
 
 @pytest.mark.parametrize("value", [1 << 70, object()])

@@ -7,9 +7,7 @@ from collections import deque
 import msgspec
 import pytest
 
-from pubsub_cluster.coordinator.dealing import deal_partitions
-from pubsub_cluster.coordinator.folding import FoldPolicy
-from pubsub_cluster.coordinator.instructions import (
+from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
     BatchRefused,
@@ -20,12 +18,14 @@ from pubsub_cluster.coordinator.instructions import (
     SpawnWorker,
     WorkerGone,
 )
-from pubsub_cluster.coordinator.state import Scheduler
-from pubsub_cluster.coordinator.team import Crew
-from pubsub_cluster.coordinator.tuning import Build, TunerDesk, estimate_live
+from pubsub_cluster.coordinator.scheduling.partition_assignment import deal_partitions
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.scheduling.worker_pool import Crew
+from pubsub_cluster.coordinator.tuning.rebuild_policy import FoldPolicy
+from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerDesk, estimate_live
 from pubsub_cluster.language.errors import PoisonBatchError
 from pubsub_cluster.shm.catalogue import CatalogueWriter
-from pubsub_cluster.shm.owner import Owner
+from pubsub_cluster.shm.segments.owner import Owner
 from pubsub_cluster.tuner.messages import BuildFailed, Built
 from pubsub_cluster.workers import messages as wire
 

@@ -15,7 +15,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from pubsub_cluster.coordinator.instructions import (
+from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
     BatchRefused,
@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.instructions import (
     UnlinkSegment,
     WorkerGone,
 )
-from pubsub_cluster.coordinator.state import Scheduler
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.language.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.workers import messages as wire
 

@@ -12,18 +12,22 @@ from clusters import next_generation, wait_until
 from test_coordinator_knobs import Parts, failing
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.cli.tune import page
+from pubsub_cluster.cli.cluster.tune import page
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.coordinator import knobs
-from pubsub_cluster.coordinator.statistics_file import PREFIX, copy_statistics
-from pubsub_cluster.language.batch import decode_payload, payload_from_dicts
+from pubsub_cluster.coordinator.storage.statistics_file import PREFIX, copy_statistics
+from pubsub_cluster.coordinator.tuning import settings as knobs
 from pubsub_cluster.language.errors import ProtocolError, StoreError
-from pubsub_cluster.language.protocol import Op
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.tuner import frequencies_file
-from pubsub_cluster.tuner.frequencies import EventCounter
-from pubsub_cluster.tuner.frequencies_file import StoredFrequencies, read_frequencies, write_frequencies
+from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.tuner.messages import STATISTICS_FILE
+from pubsub_cluster.tuner.statistics import frequencies_file
+from pubsub_cluster.tuner.statistics.frequencies import EventCounter
+from pubsub_cluster.tuner.statistics.frequencies_file import (
+    StoredFrequencies,
+    read_frequencies,
+    write_frequencies,
+)
 
 NO_SCHEMA = orjson.dumps(EMPTY_SCHEMA.to_json()).decode()
 SIDES = Schema((Attribute("side", DomainKind.ENUMERATED, ("buy", "sell")),))

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.delivery import unmatched as module
-from pubsub_cluster.coordinator.delivery.unmatched import (
+from pubsub_cluster.coordinator.notifications import unmatched_events as module
+from pubsub_cluster.coordinator.notifications.unmatched_events import (
     UNMATCHED_LISTENERS_MAX,
     UNMATCHED_PER_S_MAX,
     UNMATCHED_SIZE_BYTES_MAX,

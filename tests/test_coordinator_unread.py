@@ -8,8 +8,8 @@ import pytest
 import zmq
 from clusters import wait_until
 
-from pubsub_cluster.coordinator.frontend import Frontend
-from pubsub_cluster.coordinator.unread import FOLLOWED_SIZE_BYTES, Unread
+from pubsub_cluster.coordinator.transport.frontend import Frontend
+from pubsub_cluster.coordinator.transport.send_backlog import FOLLOWED_SIZE_BYTES, Unread
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 
 

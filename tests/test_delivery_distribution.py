@@ -10,15 +10,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.benchmarks.delivery import account
-from pubsub_cluster.coordinator.delivery.distribution import (
+from pubsub_cluster.coordinator.delivery.multicast.distribution import (
     DeliveryCosts,
     Members,
     Rule,
     decide,
     least_interested,
 )
-from pubsub_cluster.coordinator.delivery.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.delivery.told import Told
+from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
+from pubsub_cluster.coordinator.notifications.notifications import Told
 
 NUMBERS = 7
 

@@ -11,7 +11,7 @@ import pytest
 from matching_cases import raw_batch
 from owned_catalogue import owned_catalogue
 
-from pubsub_cluster.coordinator.delivery.groups import (
+from pubsub_cluster.coordinator.delivery.multicast.groups import (
     AGAIN_S,
     FAILURE_PAUSE_S,
     LAYOUT_S,
@@ -21,15 +21,20 @@ from pubsub_cluster.coordinator.delivery.groups import (
     GroupDesk,
     Situation,
 )
-from pubsub_cluster.coordinator.delivery.listeners import Listeners
-from pubsub_cluster.coordinator.delivery.membership import EVERYBODY, INVITE_AFTER_S, UNICAST, Membership
-from pubsub_cluster.language.batch import payload_from_columns, payload_from_dicts
+from pubsub_cluster.coordinator.delivery.multicast.membership import (
+    EVERYBODY,
+    INVITE_AFTER_S,
+    UNICAST,
+    Membership,
+)
+from pubsub_cluster.coordinator.notifications.listeners import Listeners
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.owner import SegmentName, current_owner, list_segments, unlink_segment
-from pubsub_cluster.tuner.group_builder import form_group_map
+from pubsub_cluster.shm.segments.owner import SegmentName, current_owner, list_segments, unlink_segment
 from pubsub_cluster.tuner.messages import FormGroups, GroupsFailed, GroupsFormed
+from pubsub_cluster.tuner.multicast.builder import form_group_map
 
 CLUSTER = uuid.uuid4().hex[:8]  # other processes run these tests too
 SIDE = 16

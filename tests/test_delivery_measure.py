@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 
-from pubsub_cluster.coordinator.delivery import measure
-from pubsub_cluster.coordinator.delivery.distribution import DeliveryCosts
-from pubsub_cluster.shm.entry_points import DELIVERY_MEASURE_MODULE
-from pubsub_cluster.tuner.constants import Measurement
+from pubsub_cluster.coordinator.delivery.multicast import calibration_process as measure
+from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
+from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
+from pubsub_cluster.tuner.model.constants import Measurement
 
 
 def test_costs_are_complete() -> None:

@@ -13,7 +13,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from pubsub_cluster.coordinator.delivery.membership import (
+from pubsub_cluster.coordinator.delivery.multicast.membership import (
     EVERYBODY,
     INVITE_AFTER_S,
     JOIN_S_MAX,
@@ -21,7 +21,7 @@ from pubsub_cluster.coordinator.delivery.membership import (
     Invitation,
     Membership,
 )
-from pubsub_cluster.language.records import token_of, token_topic, wake_topic, whole_topic
+from pubsub_cluster.protocol.multicast import token_of, token_topic, wake_topic, whole_topic
 
 CONNECTIONS = [b"a", b"b", b"c"]
 NUMBERS = st.integers(0, 4)

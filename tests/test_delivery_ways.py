@@ -19,12 +19,16 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from test_coordinator_delivery import Rows, merged_of
 
 from pubsub_cluster.client.notifications import head_of, notifications_from_push, notifications_from_record
-from pubsub_cluster.client.ordering import Ordering
-from pubsub_cluster.coordinator.delivery.desk import DeliveryDesk
-from pubsub_cluster.coordinator.delivery.distribution import Rule
-from pubsub_cluster.coordinator.delivery.membership import INVITE_AFTER_S, JOIN_S_MAX, GroupGeneration
-from pubsub_cluster.coordinator.delivery.multicast import Multicast
-from pubsub_cluster.language.records import Record
+from pubsub_cluster.client.transport.ordering import Ordering
+from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Rule
+from pubsub_cluster.coordinator.delivery.multicast.membership import (
+    INVITE_AFTER_S,
+    JOIN_S_MAX,
+    GroupGeneration,
+)
+from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.protocol.multicast import Record
 
 OWNERS, CONNECTIONS, GROUPS = 4, 3, 3
 ROWS_OF_OWNER = 2

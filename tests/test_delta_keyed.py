@@ -13,14 +13,15 @@ from strategies import cases
 
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers import delta, delta_keyed
-from pubsub_cluster.workers.delta import DeltaIndex
-from pubsub_cluster.workers.delta_keyed import choose_pairs
-from pubsub_cluster.workers.engine import MatchEngine
-from pubsub_cluster.workers.kernels.keyed_tables import PREDICATES
+from pubsub_cluster.workers.delta import index as delta
+from pubsub_cluster.workers.delta import keyed as delta_keyed
+from pubsub_cluster.workers.delta.index import DeltaIndex
+from pubsub_cluster.workers.delta.keyed import choose_pairs
+from pubsub_cluster.workers.kernels.delta.keyed_tables import PREDICATES
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 
 def equals(**values: Any) -> dict[str, Any]:

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.python_form import any_attribute, attr, to_expression
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.python_form import any_attribute, attr, to_expression
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 PAGE = Path(__file__).parent.parent / "docs" / "language.md"
 NAMES = {"attr": attr, "any_attribute": any_attribute, "And": And, "Or": Or, "math": math}

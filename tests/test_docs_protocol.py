@@ -10,10 +10,13 @@ import pytest
 import zmq
 from fake_cluster import FakeCluster
 
-from pubsub_cluster.coordinator import answers
-from pubsub_cluster.language import errors, paths, protocol, together
+from pubsub_cluster.coordinator.transport import reply_cache as answers
+from pubsub_cluster.language import errors
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.payload_check import COLUMN_TYPES, FORMATS
+from pubsub_cluster.protocol import messages as protocol
+from pubsub_cluster.protocol import multipart as together
+from pubsub_cluster.protocol import paths
+from pubsub_cluster.protocol.batch.validation import COLUMN_TYPES, FORMATS
 
 PAGE = (Path(__file__).parent.parent / "docs" / "protocol.md").read_text()
 

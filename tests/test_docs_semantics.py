@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 
 from pubsub_cluster import Engine
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 PAGE = Path(__file__).parent.parent / "docs" / "semantics.md"
 

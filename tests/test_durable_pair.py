@@ -11,9 +11,9 @@ from test_coordinator_outbox import Disk
 
 from pubsub_cluster.client.durable import Receipts
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.coordinator.delivery.bounds import Bounds
-from pubsub_cluster.coordinator.delivery.outbox import Outbox, Staged
-from pubsub_cluster.coordinator.delivery.receivers import Receiver, StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Staged
+from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 
 Key = tuple[str, int]
 WINDOW = 3

@@ -12,9 +12,9 @@ import pytest
 from pubsub_cluster import Engine, PubSubError
 from pubsub_cluster.embedded import index, policy, table
 from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.shm import catalogue_store
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.shm.catalogue import store as catalogue_store
 
 
 def random_rule(rng: random.Random) -> str:

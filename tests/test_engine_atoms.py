@@ -27,10 +27,10 @@ from pubsub_cluster.language.expression import (
     Or,
 )
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.naive import compile_expression
+from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 NUMBERS = (*INTEGERS, *FLOATS)
 POOL = (*BOOLEANS, *NUMBERS, *TEXTS, *ADDRESSES)

@@ -11,11 +11,11 @@ from strategies import cases
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.statistics import EventSample
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 PARTITION_COUNT = 4
 NO_CLAUSES = Limits(clauses_max=0)

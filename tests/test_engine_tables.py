@@ -14,16 +14,19 @@ from matching_cases import Case, raw_batch, rows_of_events
 from strategies import cases
 
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import compile_expression, holds
+from pubsub_cluster.language.reference.naive import compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.shm.blob import TABLE_DIRECT, TABLE_INEXACT
-from pubsub_cluster.shm.layout import LayoutArrays
-from pubsub_cluster.tuner import clusters, fronts, packing, predicates, tables
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT
+from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.configuration import BY_CELL, BY_LABEL, Configuration, TableSchema
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.tuner.model import predicates, tables
+from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL, Configuration, TableSchema
+from pubsub_cluster.tuner.packing import clusters
+from pubsub_cluster.tuner.packing import pack as packing
+from pubsub_cluster.tuner.packing import prefilters as fronts
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 PARTITION_COUNT = 4
 NAMES = "abcd"

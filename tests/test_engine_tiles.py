@@ -8,14 +8,15 @@ import numpy as np
 import pytest
 from matching_cases import Case, rows_of_events
 
-from pubsub_cluster.language.batch import decode_payload, payload_from_columns
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers import encoder, layout_index
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.workers.encoding import encoder
+from pubsub_cluster.workers.matching import layout_index
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 SUBSCRIPTIONS = [
     "x = 1",

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.language.paths import client_endpoint
+from pubsub_cluster.protocol.paths import client_endpoint
 
 pytestmark = pytest.mark.cluster
 EXAMPLES = Path(__file__).parent.parent / "examples"

@@ -13,20 +13,20 @@ from hypothesis import strategies as st
 from matching_cases import Case
 from strategies import cases
 
-from pubsub_cluster.language.batch import decode_payload, payload_from_columns, payload_from_dicts
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.payload import Payload
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.shm.code_space import LabelTests, build_code_spaces, gather_predicates
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.shm.slab import SPARE_BYTES, ChunkBuffers
-from pubsub_cluster.workers import dense
-from pubsub_cluster.workers.batch import EventBatch
-from pubsub_cluster.workers.dense import ColumnPlan, ColumnReader, DenseColumns, PickedColumns
-from pubsub_cluster.workers.encoder import EncodedBatch, Encoder
-from pubsub_cluster.workers.names import NameTable
-from pubsub_cluster.workers.text_bits import TextBits
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns, payload_from_dicts
+from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.shm.buffers.slab import SPARE_BYTES, ChunkBuffers
+from pubsub_cluster.shm.index.code_space import LabelTests, build_code_spaces, gather_predicates
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
+from pubsub_cluster.workers.events import dense
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.dense import ColumnPlan, ColumnReader, DenseColumns, PickedColumns
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.strings.bits import TextBits
 
 
 def compiled(case: Case) -> tuple[Encoder, Encoder, LabelTests]:

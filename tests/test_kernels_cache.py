@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.workers.kernel_store import KernelStore, is_trusted
+from pubsub_cluster.workers.compilation.store import KernelStore, is_trusted
 from pubsub_cluster.workers.kernels import _sources
 
 SOURCES = {

@@ -11,8 +11,8 @@ import numba
 import numpy as np
 import pytest
 
-from pubsub_cluster.workers.compile_progress import INTERVAL_S, PREFIX, PROGRESS_VARIABLE, CompileProgress
-from pubsub_cluster.workers.kernel_store import KernelStore
+from pubsub_cluster.workers.compilation.progress import INTERVAL_S, PREFIX, PROGRESS_VARIABLE, CompileProgress
+from pubsub_cluster.workers.compilation.store import KernelStore
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 

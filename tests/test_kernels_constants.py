@@ -7,8 +7,8 @@ import itertools
 import numpy as np
 import pytest
 
-from pubsub_cluster.shm import blob as form
-from pubsub_cluster.workers.kernels import constants as kernels
+from pubsub_cluster.shm.index import blob as form
+from pubsub_cluster.workers.kernels.matching import calibration as kernels
 from pubsub_cluster.workers.kernels.tables import Facts, Kept, blobs_of
 from pubsub_cluster.workers.kernels.tables import Tests as LabelTests
 

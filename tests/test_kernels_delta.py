@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.workers.kernels import delta, reference
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.kernels import reference
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
+from pubsub_cluster.workers.kernels.delta import bitmaps as delta
 
 LABEL_START = frozen(np.array([0, 5, 12], np.int64))
 modules = pytest.mark.parametrize("run", [reference, delta], ids=["reference", "kernel"])

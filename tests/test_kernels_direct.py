@@ -11,17 +11,20 @@ from hypothesis import strategies as st
 from matching_cases import Case, rows_of_events
 from strategies import cases
 
-from pubsub_cluster.client.publishing import payload_of
+from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers import delta, delta_direct, names, pairs
-from pubsub_cluster.workers.engine import MatchEngine
-from pubsub_cluster.workers.kernels.direct import BUCKETS
+from pubsub_cluster.workers.delta import direct as delta_direct
+from pubsub_cluster.workers.delta import index as delta
+from pubsub_cluster.workers.delta import pairs
+from pubsub_cluster.workers.events import names
+from pubsub_cluster.workers.kernels.delta.direct import BUCKETS
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 PROGRAMS = Limits(clauses_max=1)
 ATOMS = [

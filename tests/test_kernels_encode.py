@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 from strategies import FLOATS, INTEGERS, TEXTS
 
 from pubsub_cluster.language.values import number_key
-from pubsub_cluster.shm.code_space import CodeSpaces
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.workers import lookups
-from pubsub_cluster.workers.kernels import columns, encode
-from pubsub_cluster.workers.kernels import lookup as lookup_kernels
+from pubsub_cluster.shm.index.code_space import CodeSpaces
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.encoding import lookups
+from pubsub_cluster.workers.encoding.lookups import build_lookup, choices_of
 from pubsub_cluster.workers.kernels import reference_encode as reference
-from pubsub_cluster.workers.lookups import build_lookup, choices_of
+from pubsub_cluster.workers.kernels.encoding import columns, encode
+from pubsub_cluster.workers.kernels.encoding import lookup as lookup_kernels
 
 numbers = st.sampled_from((*INTEGERS, *FLOATS)) | st.integers(-3, 3) | st.floats(-3, 3)
 texts = st.sampled_from((*TEXTS, "abcdefgh", "abcdefghi", "abcdefgh\0", "abcdefg")) | st.text(

@@ -13,14 +13,15 @@ from strategies import cases
 
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.shm.code_space import build_code_spaces, gather_predicates
-from pubsub_cluster.shm.layout import empty_layout, frozen
-from pubsub_cluster.workers import delta_keyed
-from pubsub_cluster.workers.delta_keyed import KeyedRows
-from pubsub_cluster.workers.encoder import Encoder
+from pubsub_cluster.shm.index.code_space import build_code_spaces, gather_predicates
+from pubsub_cluster.shm.index.layout import empty_layout, frozen
+from pubsub_cluster.workers.delta import keyed as delta_keyed
+from pubsub_cluster.workers.delta.keyed import KeyedRows
+from pubsub_cluster.workers.delta.pairs import Pairs
+from pubsub_cluster.workers.encoding.encoder import Encoder
 from pubsub_cluster.workers.kernels import reference_keyed as reference
-from pubsub_cluster.workers.kernels.keyed_rows import interval_of
-from pubsub_cluster.workers.kernels.keyed_tables import (
+from pubsub_cluster.workers.kernels.delta.keyed_rows import interval_of
+from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ANY_CODE,
     ATTRIBUTES_MAX,
     COUNT_BITS,
@@ -30,9 +31,8 @@ from pubsub_cluster.workers.kernels.keyed_tables import (
     NO_TEST,
     PREDICATES,
 )
-from pubsub_cluster.workers.kernels.lookup import HASH
-from pubsub_cluster.workers.pairs import Pairs
-from pubsub_cluster.workers.text_bits import TextBits
+from pubsub_cluster.workers.kernels.encoding.lookup import HASH
+from pubsub_cluster.workers.strings.bits import TextBits
 
 
 def made_of(catalogue: Case, predicate_count: int) -> tuple[KeyedRows, Encoder, Any, Any]:

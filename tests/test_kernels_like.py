@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.naive import compile_expression
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.workers.text_search import TextRows, TextSearch
+from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.strings.search import TextRows, TextSearch
 
 # One to four bytes, shared first bytes, sizes that change when folded, signs 0x20 apart, and wildcards.
 LETTERS = "aAbkK\u212as\u017féÉèßẞȺⱥİ€😀𐐀𐐨@`\x00 \n*?\\"

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.workers import line_projector
-from pubsub_cluster.workers.line_projector import LineProjector
+from pubsub_cluster.workers.events import line_projector
+from pubsub_cluster.workers.events.line_projector import LineProjector
 
 GATES = ("gate", "id")
 FIELDS = ("a", "a.b", "b\u00e9", "long name of an attribute")

@@ -12,11 +12,14 @@ from strategies import cases
 
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.shm.layout import empty_layout, frozen
+from pubsub_cluster.shm.index.layout import empty_layout, frozen
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers.engine import MatchEngine
-from pubsub_cluster.workers.kernels import check, delta, encode, match, reference_match
+from pubsub_cluster.workers.kernels import reference_match
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
+from pubsub_cluster.workers.kernels.delta import bitmaps as delta
+from pubsub_cluster.workers.kernels.encoding import encode
+from pubsub_cluster.workers.kernels.matching import check, match
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 TEST = frozen(np.array([0, 2, 6, -1, 0, 2, 6, 0, 0, 2, 6, 1], np.int32))
 SET_START, SET_LABEL = frozen(np.array([0, 2], np.int32)), frozen(np.array([2, 5], np.int32))

@@ -14,9 +14,9 @@ from strategies import cases
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers.engine import MatchEngine
 from pubsub_cluster.workers.kernels import reference_match
-from pubsub_cluster.workers.kernels.observe import CANDIDATES, PLACES, PROBES
+from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES, PROBES
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 
 @settings(max_examples=40)

@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 from scan_fuzz import compare, rows_payload, run_seed
 from test_language_batch import CLOSED, SCHEMA, TIGHT, events_lists
 
-from pubsub_cluster.language.batch import event_values, payload_from_dicts
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.workers import names as names_module
-from pubsub_cluster.workers.kernels import decimal
-from pubsub_cluster.workers.names import NameTable
-from pubsub_cluster.workers.scanner import Scanner
+from pubsub_cluster.protocol.batch import event_values, payload_from_dicts
+from pubsub_cluster.workers.events import names as names_module
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.events.scanner import Scanner
+from pubsub_cluster.workers.kernels.parsing import decimal
 
 clusters = st.sampled_from(
     [(EMPTY_SCHEMA, DEFAULT_LIMITS), (SCHEMA, DEFAULT_LIMITS), (CLOSED, DEFAULT_LIMITS), (SCHEMA, TIGHT)]

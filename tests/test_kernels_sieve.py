@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.text_literals import line_literals, line_sieve
-from pubsub_cluster.workers.line_sieve import LineSieve
+from pubsub_cluster.language.strings.line_literals import line_literals, line_sieve
+from pubsub_cluster.workers.events.line_prefilter import LineSieve
 
 LETTERS = "abks:\\u0.@`["
 literals = st.lists(st.text(st.sampled_from(LETTERS), min_size=3, max_size=7), min_size=1, max_size=5)

@@ -14,10 +14,11 @@ from strategies import cases
 from pubsub_cluster import Engine
 from pubsub_cluster.language.errors import EventError, LimitError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.workers import layout_index, pairs
-from pubsub_cluster.workers.kernels.visible import ORDERED_MAX
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.workers.delta import pairs
+from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
+from pubsub_cluster.workers.matching import layout_index
 
 
 @settings(max_examples=40, derandomize=True)

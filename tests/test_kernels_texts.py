@@ -10,12 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.workers.kernels import automaton, bits, reference_text
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.kernels import reference_text
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
-from pubsub_cluster.workers.text_cache import SEED, TextCache
-from pubsub_cluster.workers.text_machine import MachineNeedles, build_machines, folding, told_stamps
-from pubsub_cluster.workers.text_search import TextRows, TextSearch
+from pubsub_cluster.workers.kernels.strings import automaton, bits
+from pubsub_cluster.workers.strings.automata import MachineNeedles, build_machines, folding, told_stamps
+from pubsub_cluster.workers.strings.cache import SEED, TextCache
+from pubsub_cluster.workers.strings.search import TextRows, TextSearch
 
 # Folded letters of one to four bytes, those that change their size when folded, and signs.
 LETTERS = "abAK\u212aéÉ\u017fẞ€😀𐐀𐐨\\x0 "

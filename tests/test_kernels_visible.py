@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
-from pubsub_cluster.shm.layout import frozen
-from pubsub_cluster.workers.engine import MatchResult
-from pubsub_cluster.workers.kernels import reference, visible
-from pubsub_cluster.workers.visible import Visibility
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.kernels import reference
+from pubsub_cluster.workers.kernels.matching import visible
+from pubsub_cluster.workers.matching.engine import MatchResult
+from pubsub_cluster.workers.matching.visibility import Visibility
 
 ROWS = 40
 NO_WINDOWS: list[tuple[int, int, int]] = []

@@ -14,7 +14,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from payload_cases import SCHEMA, check_arrays, column_batches
 
-from pubsub_cluster.language.batch import (
+from pubsub_cluster.language.errors import CallerError, EventError, LimitError
+from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
+from pubsub_cluster.language.values import number_key
+from pubsub_cluster.protocol.batch import (
     Payload,
     RawBatch,
     check_payload,
@@ -26,11 +31,6 @@ from pubsub_cluster.language.batch import (
     payload_from_dicts,
     payload_from_json,
 )
-from pubsub_cluster.language.errors import CallerError, EventError, LimitError
-from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.values import number_key
 
 CLOSED = Schema((Attribute("n", DomainKind.INTEGER), Attribute("s", DomainKind.STRING)), closed=True)
 TIGHT = Limits(attributes_per_event_max=4, string_size_bytes_max=6, nesting_depth_max=2)

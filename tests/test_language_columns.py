@@ -12,12 +12,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language import payload_dense
-from pubsub_cluster.language.batch import check_payload, decode_payload, event_values, payload_from_columns
 from pubsub_cluster.language.errors import CallerError, EventError
-from pubsub_cluster.language.payload_dense import dense_columns, stacked_columns
-from pubsub_cluster.language.payload_text import utf8_of_array
-from pubsub_cluster.language.protocol import unpacked
+from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values, payload_from_columns
+from pubsub_cluster.protocol.batch import dense as payload_dense
+from pubsub_cluster.protocol.batch.dense import dense_columns, stacked_columns
+from pubsub_cluster.protocol.batch.text_columns import utf8_of_array
+from pubsub_cluster.protocol.messages import unpacked
 
 HAS_ARROW = importlib.util.find_spec("pyarrow") is not None
 needs_arrow = pytest.mark.skipif(not HAS_ARROW, reason="pyarrow is an extra")

@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from vectors import load_vectors
 
-from pubsub_cluster.language.compile import LITERALS_KEPT_MAX, Compiler
+from pubsub_cluster.language.compiler.from_json import LITERALS_KEPT_MAX, Compiler
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 
 SMALL = Limits(nodes_per_subscription_max=12, nesting_depth_max=4, clauses_max=3, string_size_bytes_max=3)
 

@@ -13,9 +13,13 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.language.errors import CallerError, ExpressionError, LimitError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.json_form import expression_from_any, expression_from_json, expression_to_json
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.wellformed import check_tree
+from pubsub_cluster.language.syntax.json_form import (
+    expression_from_any,
+    expression_from_json,
+    expression_to_json,
+)
+from pubsub_cluster.language.syntax.wellformed import check_tree
 
 INF = float("inf")
 EQ = Operator.EQ

@@ -10,7 +10,7 @@ import strategies
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.batch import decode_payload, event_values, payload_from_dicts
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import (
     DomainError,
     DuplicateIdError,
@@ -24,10 +24,10 @@ from pubsub_cluster.language.errors import (
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.naive import NaiveMatcher, compile_expression, holds
-from pubsub_cluster.language.normalise import normalise
+from pubsub_cluster.language.reference.naive import NaiveMatcher, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import decode_payload, event_values, payload_from_dicts
 
 SCHEMA = Schema(
     (

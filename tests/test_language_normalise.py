@@ -8,16 +8,16 @@ import pytest
 import strategies
 from hypothesis import given, settings
 
+from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.naive import holds
-from pubsub_cluster.language.normal_truth import form_holds
-from pubsub_cluster.language.normalise import never, normalise
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, Schema
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 INF = float("inf")
 RANGE, NUMBER, TEXT, BOOLEAN = PredicateKind.RANGE, ValueKind.NUMBER, ValueKind.TEXT, ValueKind.BOOLEAN

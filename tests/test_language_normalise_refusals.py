@@ -9,16 +9,16 @@ import strategies
 from hypothesis import given, settings
 from test_language_normalise import SCHEMA, form, predicate
 
+from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.errors import CallerError, DomainError, ExpressionError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import compile_expression
-from pubsub_cluster.language.normal_truth import form_holds
-from pubsub_cluster.language.normalise import never, normalise
 from pubsub_cluster.language.predicate import PredicateKind
+from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import Attribute, Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.client.publishing import payload_of
-from pubsub_cluster.language.batch import check_payload, decode_payload, event_values
+from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values
 
 if importlib.util.find_spec("pandas") is None:
     pytest.skip("pandas is not needed, and not installed", allow_module_level=True)

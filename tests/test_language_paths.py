@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.language import paths
 from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.protocol import paths
 
 
 def test_default_data_dir_follows_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

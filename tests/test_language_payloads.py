@@ -11,14 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from payload_cases import SCHEMA, cells, check_arrays, column_batches
 
-from pubsub_cluster.language.batch import (
+from pubsub_cluster.language.errors import LimitError, ProtocolError
+from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.protocol.batch import (
     check_payload,
     decode_payload,
     event_values,
     payload_from_columns,
 )
-from pubsub_cluster.language.errors import LimitError, ProtocolError
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 
 
 def int64s(*numbers: int) -> bytes:

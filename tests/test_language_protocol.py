@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language import protocol
-from pubsub_cluster.language.change_items import parse_change
 from pubsub_cluster.language.errors import LimitError, ProtocolError, error_from_dict
-from pubsub_cluster.language.protocol import MAGIC, Op, packed, unpacked
+from pubsub_cluster.protocol import messages as protocol
+from pubsub_cluster.protocol.change_items import parse_change
+from pubsub_cluster.protocol.messages import MAGIC, Op, packed, unpacked
 
 
 def test_a_request_comes_back_as_it_was_sent() -> None:

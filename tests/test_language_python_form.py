@@ -12,9 +12,9 @@ from hypothesis import given, settings
 
 from pubsub_cluster.language.errors import ExpressionError, LimitError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.json_form import expression_to_json
-from pubsub_cluster.language.python_form import Condition, any_attribute, attr, to_expression
-from pubsub_cluster.language.text_form import format_text, parse_text
+from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.python_form import Condition, any_attribute, attr, to_expression
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 
 a, b = attr("a"), attr("b")
 

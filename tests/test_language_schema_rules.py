@@ -9,22 +9,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.batch import (
+from pubsub_cluster.language.errors import CallerError, EventError, LimitError, SchemaConflictError
+from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.schema import Attribute, Domain, DomainKind, Schema
+from pubsub_cluster.language.schema.event_types import EventType, EventTypes, TypeAttribute
+from pubsub_cluster.language.schema.extensions import RULES, SCHEMA_SIZE_BYTES_MAX, extended, is_extension
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import (
     decode_payload,
     event_values,
     payload_from_columns,
     payload_from_dicts,
 )
-from pubsub_cluster.language.errors import CallerError, EventError, LimitError, SchemaConflictError
-from pubsub_cluster.language.event_types import EventType, EventTypes, TypeAttribute
-from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.schema import Attribute, Domain, DomainKind, Schema
-from pubsub_cluster.language.schema_rules import RULES, SCHEMA_SIZE_BYTES_MAX, extended, is_extension
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.workers.batch import EventBatch
-from pubsub_cluster.workers.names import NameTable
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.names import NameTable
 
 PATHS = ("bedroom/table", "bedroom/chair", "dining/table", "dining/chair", "outdoor/table", "outdoor/chair")
 FURNITURE = Schema.from_json(

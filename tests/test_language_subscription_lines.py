@@ -9,8 +9,8 @@ import msgspec
 import orjson
 import pytest
 
-from pubsub_cluster.language import subscription_lines
 from pubsub_cluster.language.errors import ExpressionError, WindowError
+from pubsub_cluster.protocol import subscription_lines
 
 ATOM = {"attr": "a", "op": "=", "value": 1}
 

@@ -11,15 +11,16 @@ import strategies
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language import text_compile, vocabulary
+from pubsub_cluster.language.compiler import from_text as text_compile
+from pubsub_cluster.language.compiler import vocabulary
+from pubsub_cluster.language.compiler.from_text import TextCompiler
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.subscription import ExpressionReader, Form
-from pubsub_cluster.language.text_compile import TextCompiler
-from pubsub_cluster.language.text_form import format_text, parse_text
-from pubsub_cluster.language.vocabulary import Conjunction
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 
 DECLARED = (Attribute("a", DomainKind.INTEGER, unique=True), Attribute("orders", DomainKind.STRING))
 NAMES = ["a", "b", "b", "orders", "order", "`order`", "not.x", "é", "`x AND y`", "$c", "any", "ignore"]

@@ -14,9 +14,9 @@ from pubsub_cluster.language.errors import CallerError, LimitError, TextSyntaxEr
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
-from pubsub_cluster.language.text_form import format_text, parse_text
-from pubsub_cluster.language.text_hints import bare_right_sides
-from pubsub_cluster.language.wellformed import check_tree
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from pubsub_cluster.language.syntax.text_hints import bare_right_sides
+from pubsub_cluster.language.syntax.wellformed import check_tree
 
 INF = float("inf")
 A1, B2, C3 = (Atom(name, Operator.EQ, number) for name, number in (("a", 1), ("b", 2), ("c", 3)))

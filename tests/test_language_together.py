@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.errors import LimitError, ProtocolError, error_from_dict
-from pubsub_cluster.language.protocol import (
+from pubsub_cluster.protocol.messages import (
     FRAME_COUNT_MAX,
     MAGIC,
     Op,
@@ -19,7 +19,7 @@ from pubsub_cluster.language.protocol import (
     reply_frames,
     request_frames,
 )
-from pubsub_cluster.language.together import (
+from pubsub_cluster.protocol.multipart import (
     REPLIES,
     REQUESTS,
     REQUESTS_MAX,

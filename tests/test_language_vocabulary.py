@@ -12,12 +12,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from vectors import load_vectors
 
-from pubsub_cluster.language import vocabulary
-from pubsub_cluster.language.json_form import expression_to_json
+from pubsub_cluster.language.compiler import vocabulary
+from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunctions
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
-from pubsub_cluster.language.vocabulary import UNNUMBERED, Conjunctions
+from pubsub_cluster.language.syntax.json_form import expression_to_json
 
 SMALL = Limits(nodes_per_subscription_max=90, string_size_bytes_max=3, name_size_bytes_max=3)
 A, B = b'{"attr":"a","op":"=","value":1}', b'{"attr":"b","op":"<","value":"x"}'

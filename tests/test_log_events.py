@@ -18,16 +18,16 @@ from hypothesis import strategies as st
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import check_limit
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.language.text_literals import line_sieve
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.strings.line_literals import line_sieve
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.logs import files
-from pubsub_cluster.logs.detector import Answer, Detector, Event, EventForm
-from pubsub_cluster.logs.files import BadLine, Block, expand, parse_line, read_blocks
-from pubsub_cluster.logs.projection import Projection
+from pubsub_cluster.readers import log_files as files
+from pubsub_cluster.readers.log_files import BadLine, Block, expand, parse_line, read_blocks
+from pubsub_cluster.sigma_rules.detection.detector import Answer, Detector, Event, EventForm
+from pubsub_cluster.sigma_rules.detection.projection import Projection
 from pubsub_cluster.sigma_rules.events import Normaliser, normalise
 from tests.vectors import load_vectors
 
@@ -300,7 +300,7 @@ def test_a_batch_that_is_too_much_is_asked_in_parts() -> None:
 
 
 def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pubsub_cluster.logs.detector.REMEMBERED_MAX", 2)
+    monkeypatch.setattr("pubsub_cluster.sigma_rules.detection.detector.REMEMBERED_MAX", 2)
     events = [{"channel": "p", "n": n} for n in (1, 2, 3, 4, 5, 6, 1, 6)]
     found, _, naive, detector = run(RULES, lines_of(*events), per_block=1)
     assert [line for line, _ in found] == [6, 8]

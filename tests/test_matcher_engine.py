@@ -14,20 +14,20 @@ from strategies import expressions as any_expressions
 
 from pubsub_cluster.algorithms.engine_plugin import MatcherEngine
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.engine_language import check_stored, limits_of, reader_of
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.language.batch import decode_payload, payload_from_dicts
-from pubsub_cluster.language.denormalise import expression_of
+from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored, limits_of, reader_of
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.language.compiler.denormalise import expression_of
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import ExpressionError, LimitError, StartError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import compile_expression
-from pubsub_cluster.language.normal_truth import form_holds
-from pubsub_cluster.language.normalise import normalise
+from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
-from pubsub_cluster.workers.visible import Visibility
+from pubsub_cluster.workers.matching.visibility import Visibility
 
 SCHEMA = Schema.from_json(
     {
@@ -111,7 +111,7 @@ def test_many_at_once_and_a_narrow_language() -> None:
 
 
 def test_too_many_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pubsub_cluster.coordinator.engine_language.ENGINE_SUBSCRIPTIONS_MAX", 2)
+    monkeypatch.setattr("pubsub_cluster.coordinator.subscriptions.engine_support.ENGINE_SUBSCRIPTIONS_MAX", 2)
     live = Live("naive", 1)
     for number in range(2):
         live.change("subscribe", {"id": str(number), "expr": "x < 5"})
@@ -133,7 +133,7 @@ def test_a_start_with_what_the_engine_cannot_hold(monkeypatch: pytest.MonkeyPatc
     registry.stage_unsubscribe("bad")
     registry.apply(1)
     check_stored(narrow, registry)
-    monkeypatch.setattr("pubsub_cluster.coordinator.engine_language.ENGINE_SUBSCRIPTIONS_MAX", 0)
+    monkeypatch.setattr("pubsub_cluster.coordinator.subscriptions.engine_support.ENGINE_SUBSCRIPTIONS_MAX", 0)
     with pytest.raises(StartError, match="too many subscriptions for the engine"):
         check_stored(narrow, registry)
 

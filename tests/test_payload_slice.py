@@ -7,12 +7,12 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.language.batch import Payload, check_payload, decode_payload, payload_from_columns
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.payload import payload_from_dicts
-from pubsub_cluster.language.payload_slice import pieces_of, slice_payload
 from pubsub_cluster.language.raw_batch import event_values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, payload_from_columns
+from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+from pubsub_cluster.protocol.batch.slicing import pieces_of, slice_payload
 
 COLUMNS: dict[str, Any] = {
     "int": np.arange(10, dtype=np.int16),

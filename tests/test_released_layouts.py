@@ -13,7 +13,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.language.payload import payload_from_dicts
-from pubsub_cluster.shm.layout_folder import map_part, open_folder
+from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
 
 EVENTS = [{"x": x, "y": y} for x in range(-1, 14) for y in range(-1, 9)]
 BOXES = list(enumerate(sorted(range(60), key=str), start=1))
@@ -36,7 +36,7 @@ def test_only_a_tree_needs_a_new_index(folder: Path) -> None:
 
 def test_the_pipeline_matches(folder: Path) -> None:
     pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
-    from pubsub_cluster.pipeline.engine import PartsEngine
+    from pubsub_cluster.pipeline.matching.engine import PartsEngine
 
     found = PartsEngine(open_folder(folder), (0,)).match(payload_from_dicts(EVENTS), 0)
     assert [found.handle[found.event == index].tolist() for index in range(len(EVENTS))] == EXPECTED

@@ -14,14 +14,14 @@ from matching_cases import Case
 from strategies import cases
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.coordinator.self_check import MATCHES_MAX, SelfCheck
+from pubsub_cluster.coordinator.tuning.self_check import MATCHES_MAX, SelfCheck
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.family import FamilySegment
-from pubsub_cluster.shm.owner import list_segments, parse_name
+from pubsub_cluster.shm.segments.family import FamilySegment
+from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from pubsub_cluster.tuner import self_check
 from pubsub_cluster.tuner.messages import Check
 from pubsub_cluster.tuner.self_check import REST_S, RESTS_S_MAX, ROWS_AT_ONCE, check_event

@@ -13,11 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.client.ring_reader import RingReader
+from pubsub_cluster.client.transport.ring_reader import RingReader
 from pubsub_cluster.language.errors import LimitError, ProtocolError
-from pubsub_cluster.language.records import FRAME, Columns, Record, encode_record
-from pubsub_cluster.shm.broadcast_ring import SHARE_MAX, BroadcastRing
-from pubsub_cluster.shm.segment import current_owner
+from pubsub_cluster.protocol.multicast import FRAME, Columns, Record, encode_record
+from pubsub_cluster.shm.buffers.broadcast_ring import SHARE_MAX, BroadcastRing
+from pubsub_cluster.shm.segments.segment import current_owner
 
 RING_SIZE_BYTES = 4_096
 ALL = frozenset((generation, group) for generation in range(3) for group in range(5))

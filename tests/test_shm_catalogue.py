@@ -19,7 +19,6 @@ from hypothesis import strategies as st
 from pubsub_cluster.language.errors import LimitError, SegmentError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
-from pubsub_cluster.shm import catalogue_store
 from pubsub_cluster.shm.catalogue import (
     NO_COUNTS,
     CatalogueCounts,
@@ -28,10 +27,11 @@ from pubsub_cluster.shm.catalogue import (
     NewRow,
     capacity_for,
 )
-from pubsub_cluster.shm.catalogue_rows import clause_ranges, literal_ranges, window_of
-from pubsub_cluster.shm.catalogue_store import CatalogueStore
-from pubsub_cluster.shm.column_plan import length_in, length_symbols
-from pubsub_cluster.shm.segment import Owner, current_owner, list_segments, unlink_segment
+from pubsub_cluster.shm.catalogue import store as catalogue_store
+from pubsub_cluster.shm.catalogue.rows import clause_ranges, literal_ranges, window_of
+from pubsub_cluster.shm.catalogue.store import CatalogueStore
+from pubsub_cluster.shm.segments.column_plan import length_in, length_symbols
+from pubsub_cluster.shm.segments.segment import Owner, current_owner, list_segments, unlink_segment
 
 ROOT = Path(__file__).resolve().parents[1]
 SMALL = Limits(subscriptions_max=50)

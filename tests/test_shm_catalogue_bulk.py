@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
-from pubsub_cluster.shm.catalogue_bulk import RowColumns, decimal_ids
+from pubsub_cluster.shm.catalogue.bulk import RowColumns, decimal_ids
 
 
 def point(attribute: str, value: int) -> Predicate:

@@ -9,9 +9,9 @@ from test_shm_catalogue import exists, forms, meaning, row
 
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter, NewRow
-from pubsub_cluster.shm.catalogue_packed import PackedCatalogue, known_items, pack_catalogue
-from pubsub_cluster.shm.catalogue_rows import window_of
-from pubsub_cluster.shm.id_index import SLOTS, IdIndex
+from pubsub_cluster.shm.catalogue.id_index import SLOTS, IdIndex
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, known_items, pack_catalogue
+from pubsub_cluster.shm.catalogue.rows import window_of
 
 
 def facts(writer: CatalogueWriter, number: int) -> tuple[object, ...]:

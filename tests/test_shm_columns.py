@@ -12,11 +12,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.errors import SegmentError
-from pubsub_cluster.shm import columns, columns_page
-from pubsub_cluster.shm.column_plan import Plan, length_symbols, lengths_span, plan
-from pubsub_cluster.shm.columns import FAMILIES, FRAMES
-from pubsub_cluster.shm.family import FamilySegment
-from pubsub_cluster.shm.segment import Owner, Segment, current_owner, list_segments, unlink_segment
+from pubsub_cluster.shm import columns as columns_page
+from pubsub_cluster.shm.segments import columns
+from pubsub_cluster.shm.segments.column_plan import Plan, length_symbols, lengths_span, plan
+from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES
+from pubsub_cluster.shm.segments.family import FamilySegment
+from pubsub_cluster.shm.segments.segment import Owner, Segment, current_owner, list_segments, unlink_segment
 
 
 @pytest.fixture

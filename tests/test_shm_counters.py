@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster.language.errors import SegmentError
-from pubsub_cluster.shm.counters import CounterReader, CounterSegment, CounterWriter
-from pubsub_cluster.shm.segment import current_owner
+from pubsub_cluster.shm.buffers.counters import CounterReader, CounterSegment, CounterWriter
+from pubsub_cluster.shm.segments.segment import current_owner
 
 ROOT = Path(__file__).resolve().parents[1]
 NAMES = ("tasks", "events", "busy_µs")
@@ -43,7 +43,7 @@ def test_an_outsider_needs_only_the_name(counters: CounterSegment) -> None:
 def test_a_process_that_takes_over_goes_on(counters: CounterSegment) -> None:
     code = """
 import os, signal, sys
-from pubsub_cluster.shm.counters import CounterWriter
+from pubsub_cluster.shm.buffers.counters import CounterWriter
 writer = CounterWriter.attach(sys.argv[1], 0)
 for _ in range(1000):
     writer.add("events", 3)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 
-from pubsub_cluster.shm import entry_points
+from pubsub_cluster.system import entry_points
 
 
 def test_every_entry_point_names_a_module() -> None:

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.errors import SegmentError, error_from_dict
-from pubsub_cluster.shm.header import HEADER_SIZE_BYTES, Stamp, check_stamp, read_stamp, write_stamp
-from pubsub_cluster.shm.segment import Segment, SegmentName, current_owner, unlink_segment
+from pubsub_cluster.shm.segments.header import HEADER_SIZE_BYTES, Stamp, check_stamp, read_stamp, write_stamp
+from pubsub_cluster.shm.segments.segment import Segment, SegmentName, current_owner, unlink_segment
 
 SHM = Path("/dev/shm")
 INT64 = st.integers(-(2**63), 2**63 - 1)

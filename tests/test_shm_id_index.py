@@ -9,8 +9,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from pubsub_cluster.shm import id_index
-from pubsub_cluster.shm.id_index import IdIndex
+from pubsub_cluster.shm.catalogue import id_index
+from pubsub_cluster.shm.catalogue.id_index import IdIndex
 
 IDS = st.sampled_from([f"id{number}" for number in range(60)] + ["", "é", "x" * 300])
 

@@ -7,15 +7,15 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.language.batch import payload_from_dicts
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.shm import layout_folder
+from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_packed import pack_catalogue
-from pubsub_cluster.shm.layout_folder import (
+from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files import layout_folder
+from pubsub_cluster.shm.files.layout_folder import (
     GENERATIONS_KEPT,
     LayoutGeneration,
     begin_generation,
@@ -26,7 +26,7 @@ from pubsub_cluster.shm.layout_folder import (
     write_part,
 )
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 EXPRESSIONS = ("a = 1", "a = 1 AND b > 2.5", "name contains 'x' OR c = true", "NOT (a = 2) AND a exists")
 EVENTS = ({"a": 1, "b": 3}, {"name": "axe"}, {"a": 2, "c": True}, {})

@@ -15,8 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.coordinator.children import child_environment
-from pubsub_cluster.shm import gentle_start, lifeline
+from pubsub_cluster.system import low_priority as gentle_start
+from pubsub_cluster.system import process as lifeline
+from pubsub_cluster.system.child_process import child_environment
 
 
 def turn_us_now() -> int:
@@ -133,7 +134,7 @@ def test_a_gentle_start_that_fails_says_why_and_ends(tmp_path: Path) -> None:
 
 STOPPED_BY = """
 import os, signal, sys
-from pubsub_cluster.shm.lifeline import on_stop
+from pubsub_cluster.system.process import on_stop
 number = int(sys.argv[1])
 signal.signal(signal.SIGHUP, signal.SIG_IGN if "outlives" in sys.argv else signal.SIG_DFL)
 told = []

@@ -7,11 +7,11 @@ import re
 import subprocess
 import sys
 
-from pubsub_cluster.shm.log_setup import log_settings
+from pubsub_cluster.system.log_setup import log_settings
 
 CHILD = r"""
 import logging
-from pubsub_cluster.shm.log_setup import configure_logging, event
+from pubsub_cluster.system.log_setup import configure_logging, event
 configure_logging("child")
 log = logging.getLogger("pubsub_cluster.child")
 logging.getLogger("numba").debug("noise")

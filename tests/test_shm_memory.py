@@ -11,14 +11,14 @@ import llvmlite.binding
 import numpy as np
 import pytest
 
-from pubsub_cluster.shm.memory import (
+from pubsub_cluster.shm.segments.segment import Segment, current_owner
+from pubsub_cluster.system.memory import (
     FORGOTTEN_BYTES,
     forget_pages,
     give_back_code,
     give_back_memory,
     untouched_zeros,
 )
-from pubsub_cluster.shm.segment import Segment, current_owner
 
 SMAPS = Path("/proc/self/smaps")
 LARGE_PAGES_KNOWN = Path("/sys/kernel/mm/transparent_hugepage")
@@ -51,7 +51,7 @@ def test_code_that_is_given_back_comes_back_when_it_is_used() -> None:
 THREAD_WORKS = """
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from pubsub_cluster.shm.memory import give_back_memory, use_one_heap
+from pubsub_cluster.system.memory import give_back_memory, use_one_heap
 
 def anonymous_kb():
     lines = Path("/proc/self/status").read_text().splitlines()
@@ -82,7 +82,7 @@ def test_what_a_thread_has_freed_goes_back_whole() -> None:
 LARGE_PAGES = """
 from pathlib import Path
 import numpy as np
-from pubsub_cluster.shm.memory import give_back_memory
+from pubsub_cluster.system.memory import give_back_memory
 
 def asks_for_large_pages():
     is_heap = False

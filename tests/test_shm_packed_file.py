@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from pubsub_cluster.shm.packed_file import STEP_SIZE_BYTES, PackedWriter, opened
+from pubsub_cluster.shm.files.packed_file import STEP_SIZE_BYTES, PackedWriter, opened
 
 
 def test_nobody_waits_behind_more_than_a_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

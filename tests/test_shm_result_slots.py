@@ -11,9 +11,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.errors import SegmentError
-from pubsub_cluster.shm.family import FamilySegment
-from pubsub_cluster.shm.result_slots import ResultSlots
-from pubsub_cluster.shm.segment import current_owner
+from pubsub_cluster.shm.buffers.result_slots import ResultSlots
+from pubsub_cluster.shm.segments.family import FamilySegment
+from pubsub_cluster.shm.segments.segment import current_owner
 
 
 @pytest.fixture

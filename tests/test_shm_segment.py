@@ -18,8 +18,8 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.language.errors import SegmentError
-from pubsub_cluster.shm.owner import owner_is_alive, process_start_ticks
-from pubsub_cluster.shm.segment import (
+from pubsub_cluster.shm.segments.owner import owner_is_alive, process_start_ticks
+from pubsub_cluster.shm.segments.segment import (
     Owner,
     PrivateSegment,
     Segment,
@@ -60,7 +60,7 @@ def run_python(code: str, *arguments: str, kill: bool = False) -> subprocess.Com
 
 ATTACH = """
 import sys
-from pubsub_cluster.shm.segment import Segment
+from pubsub_cluster.shm.segments.segment import Segment
 segment = Segment.attach(sys.argv[1])
 view = segment.array("i8", 64, 4)
 print(view.tolist())
@@ -116,7 +116,7 @@ def test_views_and_segment_go_in_any_order(owner: Owner, order: tuple[str, ...])
 def test_nothing_is_printed_when_an_interpreter_ends_with_live_views(owner: Owner) -> None:
     code = """
 import sys
-from pubsub_cluster.shm.segment import Segment, current_owner
+from pubsub_cluster.shm.segments.segment import Segment, current_owner
 segment = Segment.create("test", 1, 1 << 20, current_owner(sys.argv[1]))
 other = Segment.attach(segment.name)
 views = [segment.array("i8", 64, 10), other.array("i8", 64, 10)[2:]]
@@ -143,7 +143,7 @@ def test_a_process_that_attached_and_ended_leaves_the_segment(owner: Owner, kill
 def test_a_forked_child_leaves_the_segment(owner: Owner) -> None:
     code = """
 import os, sys
-from pubsub_cluster.shm.segment import Segment, current_owner, list_segments
+from pubsub_cluster.shm.segments.segment import Segment, current_owner, list_segments
 segment = Segment.create("test", 1, 4096, current_owner(sys.argv[1]))
 view = segment.array("i8", 64, 1)
 child = os.fork()
@@ -163,7 +163,7 @@ def test_no_tracker_is_started_and_no_global_is_patched(owner: Owner) -> None:
 import sys
 from multiprocessing import resource_tracker, shared_memory
 before = shared_memory.SharedMemory.__init__, resource_tracker.register, resource_tracker.unregister
-from pubsub_cluster.shm.segment import Segment, current_owner
+from pubsub_cluster.shm.segments.segment import Segment, current_owner
 segment = Segment.create("test", 1, 4096, current_owner(sys.argv[1]))
 Segment.attach(segment.name)
 segment.unlink()
@@ -181,7 +181,7 @@ def test_leftovers_of_a_killed_owner_are_swept_and_maps_stay_valid(owner: Owner)
     alive = Segment.create("test", 1, 4096, owner)
     code = """
 import sys
-from pubsub_cluster.shm.segment import Segment, current_owner
+from pubsub_cluster.shm.segments.segment import Segment, current_owner
 owner = current_owner(sys.argv[1])
 for kind in ("first", "second"):
     Segment.create(kind, 1, 4096, owner).array("i8", 64, 4)[:] = 3

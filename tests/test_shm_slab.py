@@ -15,16 +15,16 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.errors import LimitError, SegmentError
-from pubsub_cluster.language.protocol import packed
-from pubsub_cluster.shm.family import FamilySegment
-from pubsub_cluster.shm.segment import Owner, current_owner, list_segments, unlink_segment
-from pubsub_cluster.shm.slab import (
+from pubsub_cluster.protocol.messages import packed
+from pubsub_cluster.shm.buffers.slab import (
     CHUNK_EXTRA_BYTES,
     HEADS_KEPT_SIZE_BYTES_MAX,
     BatchSlab,
     SlabReader,
     chunk_head,
 )
+from pubsub_cluster.shm.segments.family import FamilySegment
+from pubsub_cluster.shm.segments.segment import Owner, current_owner, list_segments, unlink_segment
 
 ROOT = Path(__file__).resolve().parents[1]
 BATCH_BYTES = 1 << 20
@@ -165,7 +165,7 @@ def test_another_process_reads_in_place(slab: BatchSlab) -> None:
     code = """
 import sys
 import numpy as np
-from pubsub_cluster.shm.slab import SlabReader
+from pubsub_cluster.shm.buffers.slab import SlabReader
 header, buffers = SlabReader.attach(sys.argv[1]).read(int(sys.argv[2]))
 assert header == {"event_count": 2}
 assert np.frombuffer(buffers[0], np.int64).sum() == 499500

@@ -12,11 +12,11 @@ import pytest
 
 from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, NumberedEvent, answers_of, from_text, to_text
 from pubsub_cluster.embedded import Engine
-from pubsub_cluster.language.naive import holds
-from pubsub_cluster.logs.detector import Detector
-from pubsub_cluster.logs.files import BadLine, read_blocks
-from pubsub_cluster.logs.matching import EngineMatcher
-from pubsub_cluster.logs.rules import RuleBook, read_book
+from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.readers.log_files import BadLine, read_blocks
+from pubsub_cluster.sigma_rules.detection.detector import Detector
+from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
+from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
 from tests.shared_data import SIGMA_RULES, WINDOWS_EVENTS, needs_events, needs_rules, sigma_rule_set
 
 pytestmark = pytest.mark.xdist_group("sigma")

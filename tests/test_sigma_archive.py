@@ -16,7 +16,7 @@ import sigma.types as types
 from sigma_oracle import Oracle, atoms, flat, raw_pattern
 
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.naive import Test, compile_expression
+from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.sigma_rules.documents import read_documents
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.rules import Rule

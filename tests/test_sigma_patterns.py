@@ -16,8 +16,8 @@ from sigma_oracle import COMPARE, folded, wildcard_holds
 
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.naive import holds
-from pubsub_cluster.language.text_match import compile_matches
+from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.language.strings.match import compile_matches
 from pubsub_cluster.sigma_rules.decimals import decimal_pattern
 from pubsub_cluster.sigma_rules.expressions import _text_test
 from pubsub_cluster.sigma_rules.regexes import to_re2

@@ -13,9 +13,9 @@ pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 from sigma_cases import RULE_ID, importer_says, load_text, loaded, refusal, rule_text
 
-from pubsub_cluster.language.compile import Compiler
-from pubsub_cluster.language.json_form import expression_to_json
+from pubsub_cluster.language.compiler.from_json import Compiler
 from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 from pubsub_cluster.sigma_rules.rules import load_rules

@@ -10,12 +10,12 @@ import numpy as np
 import pytest
 from matching_cases import Case, raw_batch
 
-from pubsub_cluster.shm.layout import LayoutArrays
-from pubsub_cluster.tuner import constants as constants_module
+from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants, Measurement
+from pubsub_cluster.tuner.model import constants as constants_module
+from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants, Measurement
 from pubsub_cluster.tuner.report import summarise
-from pubsub_cluster.tuner.statistics import EventSample
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
 
 CHEAP_PROBES = DEFAULT_CONSTANTS._replace(table_ns=0.01, probe_ns=0.01, probe_attribute_ns=0.01, cell_ns=0.01)
 

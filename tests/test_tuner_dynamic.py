@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from plain_clustering import DOMAIN, atoms_of, check_books, insert, make_books, nu_of, powers
 
 from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.tuner import reparation
-from pubsub_cluster.tuner.clustering import ATOMS_MAX, Clustering
-from pubsub_cluster.tuner.constants import CostConstants
-from pubsub_cluster.tuner.dynamic import CREATED, REDISTRIBUTED, REMOVED, DynamicClustering
 from pubsub_cluster.tuner.messages import Thresholds
-from pubsub_cluster.tuner.reparation import subsets
+from pubsub_cluster.tuner.model.constants import CostConstants
+from pubsub_cluster.tuner.planner import reparation
+from pubsub_cluster.tuner.planner.clustering import ATOMS_MAX, Clustering
+from pubsub_cluster.tuner.planner.dynamic import CREATED, REDISTRIBUTED, REMOVED, DynamicClustering
+from pubsub_cluster.tuner.planner.reparation import subsets
 
 ATTRIBUTES = 4
 NEVER = Thresholds(bm_max=1e9, b_min=0.0, rp_min=1e9)

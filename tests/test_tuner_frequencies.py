@@ -16,23 +16,23 @@ from hypothesis import strategies as st
 from matching_cases import Case, raw_batch
 from strategies import FLOATS, INTEGERS, TEXTS
 
-from pubsub_cluster.language.batch import decode_payload, event_values, payload_from_dicts
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.raw_batch import TextEntries
 from pubsub_cluster.language.values import number_key
-from pubsub_cluster.shm.code_space import CodeSpaces, build_code_spaces, gather_predicates
-from pubsub_cluster.tuner import frequencies_file
-from pubsub_cluster.tuner.event_rows import accepted_events, join_batches, pick_events
-from pubsub_cluster.tuner.frequencies import EventCounter, Frequencies, merge
-from pubsub_cluster.tuner.frequencies_file import (
+from pubsub_cluster.protocol.batch import decode_payload, event_values, payload_from_dicts
+from pubsub_cluster.shm.index.code_space import CodeSpaces, build_code_spaces, gather_predicates
+from pubsub_cluster.tuner.statistics import frequencies_file
+from pubsub_cluster.tuner.statistics.event_rows import accepted_events, join_batches, pick_events
+from pubsub_cluster.tuner.statistics.frequencies import EventCounter, Frequencies, merge
+from pubsub_cluster.tuner.statistics.frequencies_file import (
     StoredFrequencies,
     from_bytes,
     read_frequencies,
     to_bytes,
     write_frequencies,
 )
-from pubsub_cluster.tuner.statistics import EventSample, LabelStatistics
-from pubsub_cluster.tuner.value_counts import (
+from pubsub_cluster.tuner.statistics.selectivity import EventSample, LabelStatistics
+from pubsub_cluster.tuner.statistics.value_counts import (
     LONG_TEXT_BYTES,
     CountLimits,
     count_numbers,

@@ -12,14 +12,14 @@ from test_tuner_live import CONSTANTS, SIZE, WORKLOAD, Changing, sample_of
 from pubsub_cluster.benchmarks.workloads.rules import Domain, Events, interval_rules, matching
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_copy import copy_live_rows
-from pubsub_cluster.shm.catalogue_store import CatalogueStore
-from pubsub_cluster.tuner import live as live_module
+from pubsub_cluster.shm.catalogue.copy import copy_live_rows
+from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.live import LiveTables
 from pubsub_cluster.tuner.messages import FrozenTable
+from pubsub_cluster.tuner.planner import live as live_module
+from pubsub_cluster.tuner.planner.live import LiveTables
 from pubsub_cluster.tuner.report import describe_tables
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 
 def tables_of(layout: Any, catalogue: CatalogueReader) -> set[FrozenTable]:

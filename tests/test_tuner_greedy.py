@@ -12,18 +12,24 @@ from configuration_cases import ht_problem, make_problem, w0_problem
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.tuner.assignment import Sampled, assign_clauses, model_table, place_block, sample_clauses
-from pubsub_cluster.tuner.configuration import (
+from pubsub_cluster.tuner.model.configuration import (
     EMPTY_CONFIGURATION,
     Configuration,
     Problem,
     TableSchema,
     check_configuration,
 )
-from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.cost import fit_table
-from pubsub_cluster.tuner.greedy import Search, choose_configuration
-from pubsub_cluster.tuner.slices import choose_slices, find_cells, formula_8
+from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
+from pubsub_cluster.tuner.model.slices import choose_slices, find_cells, formula_8
+from pubsub_cluster.tuner.planner.assignment import (
+    Sampled,
+    assign_clauses,
+    model_table,
+    place_block,
+    sample_clauses,
+)
+from pubsub_cluster.tuner.planner.cost import fit_table
+from pubsub_cluster.tuner.planner.greedy import Search, choose_configuration
 
 A, B, C, D = range(4)
 CHECKS = CostConstants(*[0.0] * 11)._replace(entry_ns=1.0)

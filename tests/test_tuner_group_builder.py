@@ -13,23 +13,29 @@ from hypothesis import strategies as st
 from matching_cases import raw_batch
 from owned_catalogue import owned_catalogue
 
+from pubsub_cluster.shm.buffers.group_map import UNICAST, read_group_map
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.group_map import UNICAST, read_group_map
-from pubsub_cluster.shm.owner import SegmentName, current_owner, list_segments, parse_name, unlink_segment
-from pubsub_cluster.tuner import group_grid
-from pubsub_cluster.tuner.grid import OUTSIDE, Dimension, Grid, make_grid
-from pubsub_cluster.tuner.group_builder import (
+from pubsub_cluster.shm.segments.owner import (
+    SegmentName,
+    current_owner,
+    list_segments,
+    parse_name,
+    unlink_segment,
+)
+from pubsub_cluster.tuner.messages import FormGroups
+from pubsub_cluster.tuner.multicast import grid_choice as group_grid
+from pubsub_cluster.tuner.multicast.builder import (
     EVENTS_MIN,
     BuiltGroups,
     build_groups,
     cell_weights,
     form_group_map,
 )
-from pubsub_cluster.tuner.group_grid import choose_grid
-from pubsub_cluster.tuner.groups import CATCH_ALL, GroupOptions
-from pubsub_cluster.tuner.interest import owner_cells
-from pubsub_cluster.tuner.messages import FormGroups
-from pubsub_cluster.tuner.owner_shares import Chosen
+from pubsub_cluster.tuner.multicast.grid import OUTSIDE, Dimension, Grid, make_grid
+from pubsub_cluster.tuner.multicast.grid_choice import choose_grid
+from pubsub_cluster.tuner.multicast.groups import CATCH_ALL, GroupOptions
+from pubsub_cluster.tuner.multicast.interest import owner_cells
+from pubsub_cluster.tuner.multicast.owner_shares import Chosen
 
 CLUSTER = uuid.uuid4().hex[:8]  # other processes run these tests too
 SIDE = 16

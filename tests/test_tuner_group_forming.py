@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from plain_groups import PlainCell, waste_by_definition, waste_by_recursion
 
-from pubsub_cluster.tuner import group_forming
-from pubsub_cluster.tuner.group_forming import (
+from pubsub_cluster.tuner.multicast import clustering as group_forming
+from pubsub_cluster.tuner.multicast.clustering import (
     Measure,
     Renewal,
     Start,
@@ -22,7 +22,7 @@ from pubsub_cluster.tuner.group_forming import (
     form,
     group_members,
 )
-from pubsub_cluster.tuner.groups import pack_bits
+from pubsub_cluster.tuner.multicast.groups import pack_bits
 
 OWNERS = 70  # more than one word
 

@@ -16,12 +16,12 @@ from strategies import NAMES, cases
 from pubsub_cluster.language.errors import CallerError, LimitError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.tuner import interest
-from pubsub_cluster.tuner.grid import CELLS_MAX, OUTSIDE, Dimension, Grid, grid_of_sample, make_grid
-from pubsub_cluster.tuner.group_forming import METHODS
-from pubsub_cluster.tuner.groups import (
+from pubsub_cluster.tuner.multicast import interest
+from pubsub_cluster.tuner.multicast.clustering import METHODS
+from pubsub_cluster.tuner.multicast.grid import CELLS_MAX, OUTSIDE, Dimension, Grid, grid_of_sample, make_grid
+from pubsub_cluster.tuner.multicast.groups import (
     CATCH_ALL,
     FormedGroups,
     GroupOptions,
@@ -32,8 +32,8 @@ from pubsub_cluster.tuner.groups import (
     form_groups,
     keep_cells,
 )
-from pubsub_cluster.tuner.interest import owner_cells
-from pubsub_cluster.tuner.owner_shares import Slice
+from pubsub_cluster.tuner.multicast.interest import owner_cells
+from pubsub_cluster.tuner.multicast.owner_shares import Slice
 
 CUTS = np.array([1.0, 2.0, 4.0])
 SQUARE = make_grid([Dimension("x", CUTS), Dimension("y", np.array([0.0, 1.0]))])

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.shm.segment import Segment, current_owner
-from pubsub_cluster.tuner.held import HELD_S, HeldSegments
+from pubsub_cluster.shm.segments.segment import Segment, current_owner
+from pubsub_cluster.tuner.deferred_release import HELD_S, HeldSegments
 
 
 def is_open(segment: str) -> bool:

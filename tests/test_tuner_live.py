@@ -15,18 +15,18 @@ from pubsub_cluster.benchmarks.workloads.drift import Drift
 from pubsub_cluster.benchmarks.workloads.rules import Events, matching
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.layout import LayoutArrays
-from pubsub_cluster.tuner import live as live_module
+from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner import process
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.dynamic import CREATED, REMOVED, Decision, DynamicClustering
-from pubsub_cluster.tuner.live import LiveTables, _Atoms, _without_news, told
 from pubsub_cluster.tuner.messages import BuildFailed, Fold, Measured
-from pubsub_cluster.tuner.reparation import Reparation
+from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
+from pubsub_cluster.tuner.planner import live as live_module
+from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED, Decision, DynamicClustering
+from pubsub_cluster.tuner.planner.live import LiveTables, _Atoms, _without_news, told
+from pubsub_cluster.tuner.planner.reparation import Reparation
 from pubsub_cluster.tuner.report import describe_tables
-from pubsub_cluster.tuner.statistics import EventSample
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 SIZE, STEP = 3_000, 600
 CONSTANTS = CostConstants(entry_ns=20.0)

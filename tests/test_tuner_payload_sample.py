@@ -9,12 +9,12 @@ import numpy as np
 import orjson
 import pytest
 
-from pubsub_cluster.client.publishing import payload_of
-from pubsub_cluster.language.batch import decode_payload, event_values
+from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.tuner import payload_sample
-from pubsub_cluster.tuner.payload_sample import PayloadSample
+from pubsub_cluster.protocol.batch import decode_payload, event_values
+from pubsub_cluster.tuner.statistics import payload_sample
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 EVENTS = [{"a": number, "t": f"t{number}"} for number in range(4_096)]
 COLUMNS = {"a": np.arange(4_096), "t": [event["t"] for event in EVENTS]}

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.shm.blob import PROGRAM_HOLDS
-from pubsub_cluster.tuner.programs import step_programs
+from pubsub_cluster.shm.index.blob import PROGRAM_HOLDS
+from pubsub_cluster.tuner.model.programs import step_programs
 from pubsub_cluster.workers.kernels.reference import evaluate
 
 PREDICATES = 6

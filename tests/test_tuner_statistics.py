@@ -8,18 +8,19 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.language.decode import decode_payload
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.payload import payload_from_dicts
 from pubsub_cluster.language.raw_batch import AttributeEntries
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.batch.decode import decode_payload
+from pubsub_cluster.protocol.batch.payload import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.code_space import CodeSpaces, build_code_spaces, gather_predicates
-from pubsub_cluster.tuner import process, statistics
+from pubsub_cluster.shm.index.code_space import CodeSpaces, build_code_spaces, gather_predicates
+from pubsub_cluster.tuner import process
 from pubsub_cluster.tuner.messages import Sample, SampleTaken
-from pubsub_cluster.tuner.payload_sample import PayloadSample
-from pubsub_cluster.tuner.statistics import EventSample
+from pubsub_cluster.tuner.statistics import selectivity as statistics
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
 
 EVENTS = [{"a": n % 7, "b": ("x", "y", n)[n % 3], "c": n % 2 == 0, "d": "no predicate's"} for n in range(40)]
 EXPRESSIONS = ["a = 1 AND b = 'x'", "a > 5", "b = 'z' OR b = 20", "c = true", "e = 3"]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.workers.caches import USUAL_SECOND_LEVEL_BYTES, second_level_bytes
+from pubsub_cluster.system.cpu_caches import USUAL_SECOND_LEVEL_BYTES, second_level_bytes
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from matching_cases import raw_batch
 
 from pubsub_cluster.language.raw_batch import AttributeEntries
-from pubsub_cluster.workers.text_bits import compared_events
+from pubsub_cluster.workers.strings.bits import compared_events
 
 OPERATORS = {
     "=": operator.eq,

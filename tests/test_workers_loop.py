@@ -14,9 +14,9 @@ import zmq
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
-from pubsub_cluster.workers.engine import MatchEngine, MatchResult
-from pubsub_cluster.workers.layout_index import Observation
 from pubsub_cluster.workers.loop import WorkerLoop
+from pubsub_cluster.workers.matching.engine import MatchEngine, MatchResult
+from pubsub_cluster.workers.matching.layout_index import Observation
 
 SETUP = wire.Setup(0, 1, "c", "s", "r", "n", 0, {}, {})
 

@@ -6,9 +6,9 @@ import math
 
 import numpy as np
 
-from pubsub_cluster.tuner.constants import CostConstants
-from pubsub_cluster.workers.kernels import constants as kernels
-from pubsub_cluster.workers.measure import measure_steps
+from pubsub_cluster.tuner.model.constants import CostConstants
+from pubsub_cluster.workers.calibration.measure import measure_steps
+from pubsub_cluster.workers.kernels.matching import calibration as kernels
 
 
 def test_constants_are_complete() -> None:

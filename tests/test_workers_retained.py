@@ -12,20 +12,20 @@ from hypothesis import strategies as st
 from strategies import NAMES, events, expressions, schemas
 from vectors import decoded, load_vectors
 
-from pubsub_cluster.language.batch import decode_payload, payload_from_dicts
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import holds
-from pubsub_cluster.language.naive_retained import NaiveRetained
-from pubsub_cluster.language.normal_truth import form_holds
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.language.reference.naive_retained import NaiveRetained
+from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.workers.retained_block import events_of
-from pubsub_cluster.workers.retained_columns import block_of, joined, selected
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
+from pubsub_cluster.workers.retained.columns import block_of, joined, selected
+from pubsub_cluster.workers.retained.query import events_of
 
 VECTORS = load_vectors(Path(__file__).parent / "vectors" / "retained.json")
 

@@ -16,7 +16,7 @@ from pubsub_cluster.shm.catalogue import NO_COUNTS
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.swap import SLICE_ROWS, SLICE_S, SwapWork
 
 

@@ -10,16 +10,17 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language import text_needles
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
-from pubsub_cluster.language.text_match import compile_text
-from pubsub_cluster.language.text_needles import TEXT_START, TEXT_STOP, needles_of
+from pubsub_cluster.language.strings import needles as text_needles
+from pubsub_cluster.language.strings.match import compile_text
+from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.workers import text_cache, text_search
-from pubsub_cluster.workers.text_bits import TextBits
-from pubsub_cluster.workers.text_machine import FOLDED_MAX, folding
+from pubsub_cluster.workers.strings import cache as text_cache
+from pubsub_cluster.workers.strings import search as text_search
+from pubsub_cluster.workers.strings.automata import FOLDED_MAX, folding
+from pubsub_cluster.workers.strings.bits import TextBits
 
 # Letters that fold to others, also from one size in UTF-8 to another, and letters that only seem to.
 LETTERS = "abAsS\u017fkK\u212aiİ\u0131ßẞéÉ😀ȺⱥΩ\u2126 \\.*?0-\n\x00"

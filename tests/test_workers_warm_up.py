@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.workers.kernel_store import KernelStore
+from pubsub_cluster.workers.compilation.store import KernelStore
 from pubsub_cluster.workers.kernels import _cache, _jit
 
 

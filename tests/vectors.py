@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.json_form import expression_from_json
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 VECTOR_FILE = Path(__file__).parent / "vectors" / "public.json"
 

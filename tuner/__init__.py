@@ -1,1 +1,4 @@
-"""See the module docstrings; docs/ARCHITECTURE.md has the map."""
+"""Builds layouts from the catalogue and from statistics of events.
+
+Start with `builder`, then `process`.
+"""

@@ -14,28 +14,28 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.language.arrays import I4, U1
-from pubsub_cluster.shm.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.layout import LayoutArrays, freeze_layout, layout_info
-from pubsub_cluster.shm.memory import give_back_memory
-from pubsub_cluster.tuner.access import program_access
-from pubsub_cluster.tuner.choice import choose_tables
-from pubsub_cluster.tuner.clusters import BlobWriter, Sections, deal_clusters, pack_entries
-from pubsub_cluster.tuner.configuration import Configuration, check_configuration
-from pubsub_cluster.tuner.constants import CostConstants
-from pubsub_cluster.tuner.dealing import clauses_by_table, deal_clauses, price_literals
-from pubsub_cluster.tuner.entries import Bools
-from pubsub_cluster.tuner.packing import TablePacker, residual_order, slot_entries
-from pubsub_cluster.tuner.programs import step_programs
-from pubsub_cluster.tuner.source import Source
-from pubsub_cluster.tuner.statistics import EventStatistics
-from pubsub_cluster.tuner.tables import (
+from pubsub_cluster.shm.index.blob import MANY_CLAUSES, MANY_KEYS
+from pubsub_cluster.shm.index.layout import LayoutArrays, freeze_layout, layout_info
+from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.tuner.model.access import program_access
+from pubsub_cluster.tuner.model.configuration import Configuration, check_configuration
+from pubsub_cluster.tuner.model.constants import CostConstants
+from pubsub_cluster.tuner.model.entries import Bools
+from pubsub_cluster.tuner.model.programs import step_programs
+from pubsub_cluster.tuner.model.source import Source
+from pubsub_cluster.tuner.model.tables import (
     find_lookup,
     map_cells,
     part_codes,
     radices,
 )
-from pubsub_cluster.tuner.work import Work, prepare
+from pubsub_cluster.tuner.model.work import Work, prepare
+from pubsub_cluster.tuner.packing.clusters import BlobWriter, Sections, deal_clusters, pack_entries
+from pubsub_cluster.tuner.packing.pack import TablePacker, residual_order, slot_entries
+from pubsub_cluster.tuner.packing.placement import clauses_by_table, deal_clauses, price_literals
+from pubsub_cluster.tuner.planner.choice import choose_tables
+from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
 PARTITION_COUNT = 64
 
@@ -73,13 +73,13 @@ def build_layout(
     version : int
         Rows removed at this version or before are left out.
     sample : EventStatistics, optional
-        For estimates: a sample of events, or `tuner.frequencies`. Without one all constants of an attribute
-        are taken as equally likely.
+        For estimates: a sample of events, or `tuner.statistics.frequencies`. Without one all constants of an
+        attribute are taken as equally likely.
     generation : int
     partition_count : int
     configuration : Configuration or callable, optional
-        Which tables there are, or who is asked with (work, constants, max_bytes) (`tuner.live`); by default
-        the greedy's choice.
+        Which tables there are, or who is asked with (work, constants, max_bytes) (`tuner.planner.live`); by
+        default the greedy's choice.
     constants : CostConstants, optional
         Of the cost model, as measured on this machine.
     max_bytes : int, optional

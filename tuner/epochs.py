@@ -1,7 +1,7 @@
 """A new epoch: the catalogue's live rows in a segment of their own, written beside the coordinator.
 
-Until the coordinator has made it the catalogue (`coordinator.epochs`) nobody reads it but the build of the
-generation that comes with it.
+Until the coordinator has made it the catalogue (`coordinator.tuning.catalogue_compaction`) nobody reads it
+but the build of the generation that comes with it.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_copy import Renumbered, copy_live_rows
-from pubsub_cluster.shm.catalogue_store import NO_COUNTS, CatalogueStore
-from pubsub_cluster.shm.family import FamilySegment
-from pubsub_cluster.shm.fault_points import fault_point
-from pubsub_cluster.shm.owner import Owner
+from pubsub_cluster.shm.catalogue.copy import Renumbered, copy_live_rows
+from pubsub_cluster.shm.catalogue.store import NO_COUNTS, CatalogueStore
+from pubsub_cluster.shm.segments.family import FamilySegment
+from pubsub_cluster.shm.segments.owner import Owner
+from pubsub_cluster.system.fault_points import fault_point
 
 MOVED_FAMILY = "moved"
 ROOM_SHARE, ROOM_ITEMS = 4, 1 << 16

@@ -13,7 +13,7 @@ from pubsub_cluster.language.limits import INT64_MIN
 Counts: TypeAlias = tuple[int, ...]
 
 STATISTICS_KIND, STATISTICS_FORMAT = "statistics", 1
-"""Of a packed file with frequencies (`tuner.frequencies_file`)."""
+"""Of a packed file with frequencies (`tuner.statistics.frequencies_file`)."""
 
 STATISTICS_FILE = "statistics.packed"
 """Its name, in a folder that somebody counted into."""

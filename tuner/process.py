@@ -18,37 +18,37 @@ from typing import Any
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.batch import Payload, decode_payload, event_values
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.payload_slice import slice_payload
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch.slicing import slice_payload
+from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.catalogue_store import rows_for
-from pubsub_cluster.shm.entry_points import DELIVERY_MEASURE_MODULE
-from pubsub_cluster.shm.fault_points import fault_point
-from pubsub_cluster.shm.layout import layout_lengths, move_layout
-from pubsub_cluster.shm.lifeline import SYSTEM_TURN_US, gently, leave, take_turns, tie_to_parent
-from pubsub_cluster.shm.log_setup import configure_logging
-from pubsub_cluster.shm.memory import give_back_memory, use_one_heap
-from pubsub_cluster.shm.owner import Owner, unlink_segment
-from pubsub_cluster.shm.slab import SlabReader
+from pubsub_cluster.shm.catalogue.store import rows_for
+from pubsub_cluster.shm.index.layout import layout_lengths, move_layout
+from pubsub_cluster.shm.segments.owner import Owner, unlink_segment
+from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
+from pubsub_cluster.system.fault_points import fault_point
+from pubsub_cluster.system.log_setup import configure_logging
+from pubsub_cluster.system.memory import give_back_memory, use_one_heap
+from pubsub_cluster.system.process import SYSTEM_TURN_US, gently, leave, take_turns, tie_to_parent
 from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.constants import (
+from pubsub_cluster.tuner.deferred_release import HeldSegments
+from pubsub_cluster.tuner.epochs import Catalogues, write_epoch
+from pubsub_cluster.tuner.model.constants import (
     DEFAULT_CONSTANTS,
     CostConstants,
     Measurement,
 )
-from pubsub_cluster.tuner.epochs import Catalogues, write_epoch
-from pubsub_cluster.tuner.frequencies import Frequencies
-from pubsub_cluster.tuner.frequencies_file import read_frequencies
-from pubsub_cluster.tuner.group_builder import form_group_map
-from pubsub_cluster.tuner.held import HeldSegments
-from pubsub_cluster.tuner.live import LiveTables, told
-from pubsub_cluster.tuner.payload_sample import PayloadSample
+from pubsub_cluster.tuner.multicast.builder import form_group_map
+from pubsub_cluster.tuner.planner.live import LiveTables, told
 from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
 from pubsub_cluster.tuner.self_check import check_event
+from pubsub_cluster.tuner.statistics.frequencies import Frequencies
+from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 HEARTBEAT_S = 1.0
 MEASURE_AFTER_S = 3.0  # leaves the machine to the workers while they start

@@ -7,13 +7,13 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.shm.blob import NO_POSITION, TABLE_DIRECT, TABLE_INEXACT
-from pubsub_cluster.shm.layout import LayoutView
-from pubsub_cluster.tuner.configuration import BY_CELL, BY_LABEL
-from pubsub_cluster.tuner.greedy import TABLES_MAX
+from pubsub_cluster.shm.index.blob import NO_POSITION, TABLE_DIRECT, TABLE_INEXACT
+from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL
+from pubsub_cluster.tuner.planner.greedy import TABLES_MAX
 
 TABLES_SHOWN_MAX = TABLES_MAX
-"""All that there can be: `coordinator.knobs` freezes what is told here."""
+"""All that there can be: `coordinator.tuning.settings` freezes what is told here."""
 
 RETIRED_KEYS: dict[str, Any] = {
     "tree_choice": {"is_used": False, "reason": "layouts have no trees"},

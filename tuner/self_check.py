@@ -1,7 +1,7 @@
 """A running cluster checks itself: an event's answer against brute force over some subscriptions.
 
-What the answer must be is worked out from the catalogue alone, in plain Python (`language.normal_truth`): no
-layout, no delta, no kernel and no encoder has a part in it.
+What the answer must be is worked out from the catalogue alone, in plain Python
+(`language.reference.normal_form`): no layout, no delta, no kernel and no encoder has a part in it.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.normal_truth import Values, form_holds
+from pubsub_cluster.language.reference.normal_form import Values, form_holds
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.catalogue_rows import is_removed, window_of
+from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.tuner.messages import Check, Difference
 
 DIFFERENCES_TOLD_MAX = 8

@@ -1,1 +1,4 @@
-"""See the module docstrings; docs/ARCHITECTURE.md has the map."""
+"""The worker process and the matching engine that it runs.
+
+Start with `loop`, then `matching.engine`.
+"""

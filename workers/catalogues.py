@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.workers.engine import EMPTY_GENERATION
-from pubsub_cluster.workers.visible import Visibility
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION
+from pubsub_cluster.workers.matching.visibility import Visibility
 
 
 @dataclass(slots=True)

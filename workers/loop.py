@@ -15,19 +15,19 @@ import zmq
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.shm.buffers.counters import CounterWriter
+from pubsub_cluster.shm.buffers.result_slots import ResultSlots
+from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.counters import CounterWriter
-from pubsub_cluster.shm.entry_points import engine_plugin
-from pubsub_cluster.shm.fault_points import fault_point
-from pubsub_cluster.shm.layout import attach_layout
-from pubsub_cluster.shm.lifeline import gently
-from pubsub_cluster.shm.memory import forget_pages, give_back_memory, keep_memory
-from pubsub_cluster.shm.result_slots import ResultSlots
-from pubsub_cluster.shm.slab import SlabReader
+from pubsub_cluster.shm.index.layout import attach_layout
+from pubsub_cluster.system.entry_points import engine_plugin
+from pubsub_cluster.system.fault_points import fault_point
+from pubsub_cluster.system.memory import forget_pages, give_back_memory, keep_memory
+from pubsub_cluster.system.process import gently
 from pubsub_cluster.workers import messages as wire
-from pubsub_cluster.workers.batch import EventBatch
 from pubsub_cluster.workers.catalogues import Catalogues
-from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine, MatchResult
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
 from pubsub_cluster.workers.pages import PageSpan, cut_pages
 from pubsub_cluster.workers.state import (
     Action,

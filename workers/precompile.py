@@ -10,15 +10,15 @@ from typing import NamedTuple
 
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.entry_points import engine_plugin
-from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine
-from pubsub_cluster.workers.kernel_store import CACHE_VARIABLE, cache_roots
+from pubsub_cluster.system.entry_points import engine_plugin
+from pubsub_cluster.workers.calibration.measure import measure_steps
+from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
+from pubsub_cluster.workers.events.line_prefilter import LineSieve
+from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
-from pubsub_cluster.workers.line_projector import LineProjector
-from pubsub_cluster.workers.line_sieve import LineSieve
-from pubsub_cluster.workers.measure import measure_steps
-from pubsub_cluster.workers.visible import Visibility
-from pubsub_cluster.workers.warm_up import one_event_payloads
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.matching.visibility import Visibility
+from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 
 
 class Precompiled(NamedTuple):

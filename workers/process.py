@@ -11,8 +11,8 @@ import argparse
 import importlib
 import logging
 
-from pubsub_cluster.shm.lifeline import SHORT_TURN_US, gently, leave, pin_to, take_turns, tie_to_parent
-from pubsub_cluster.shm.log_setup import configure_logging
+from pubsub_cluster.system.log_setup import configure_logging
+from pubsub_cluster.system.process import SHORT_TURN_US, gently, leave, pin_to, take_turns, tie_to_parent
 
 log = logging.getLogger("pubsub_cluster.worker")
 

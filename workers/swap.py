@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.workers import messages as wire
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 SLICE_ROWS = 2_048
 SLICE_S = 0.000_3  # of unmapping

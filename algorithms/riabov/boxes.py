@@ -20,8 +20,8 @@ import numpy as np
 from pubsub_cluster.algorithms import dimensions
 from pubsub_cluster.algorithms.dimensions import Dimensions
 from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.normalise import normalise
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 

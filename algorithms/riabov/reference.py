@@ -34,7 +34,8 @@ def search(points: Any, tree: Any, work: Any, begin: int, stops: Any, found: Any
 
 
 def sweep(lo: Any, hi: Any, order: Any, candidates: Any, work: Any, volume: Any, length: Any) -> None:
-    """Sum volumes and sides of both bounding boxes; see `tuner.s_tree.divided_sizes`. `work` is not used."""
+    """Sum volumes and sides of both bounding boxes; see `algorithms.riabov.s_tree_packing.divided_sizes`.
+    `work` is not used."""
     for at, first in enumerate(candidates):
         volume[at] = length[at] = 0.0
         for part in (order[:first], order[first:]):

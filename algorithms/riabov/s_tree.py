@@ -1,7 +1,7 @@
 """S-tree: an unbalanced tree of boxes, packed top-down (Aggarwal et al. 1999; RIABOV section 3).
 
 Idea. An event is a point, a subscription a box; a search goes down from the root, into every child whose
-bounding box holds the point. How boxes are packed: `tuner.s_tree`.
+bounding box holds the point. How boxes are packed: `algorithms.riabov.s_tree_packing`.
 Open ends count as the outermost finite ends of all boxes (`packed_tree.bounded`). The paper says nothing of
 changes: `packed_tree.Forest` does.
 
@@ -18,9 +18,9 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.riabov.packed_tree import Tree, bounded, make_tree
+from pubsub_cluster.algorithms.riabov.s_tree_packing import BRANCH, SKEW, pack_nodes
 from pubsub_cluster.algorithms.riabov.spatial import BoxMatcher
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.tuner.s_tree import BRANCH, SKEW, pack_nodes
 
 
 def pack(lo: Any, hi: Any, branch: int = BRANCH, skew: float = SKEW, bottom_up: bool = False) -> Tree:

@@ -13,9 +13,9 @@ import numpy as np
 
 from pubsub_cluster.benchmarks.measure import Answer
 from pubsub_cluster.workers.kernels._jit import kernel
-from pubsub_cluster.workers.kernels.observe import CANDIDATES, PLACES, PROBES
+from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES, PROBES
 from pubsub_cluster.workers.kernels.prefetch import prefetch
-from pubsub_cluster.workers.layout_index import Observation
+from pubsub_cluster.workers.matching.layout_index import Observation
 
 LINES_AHEAD = 256  # one event's lines are asked for together, at most so many
 

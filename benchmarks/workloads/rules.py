@@ -16,7 +16,7 @@ import numpy.typing as npt
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
-from pubsub_cluster.shm.catalogue_bulk import RowColumns, decimal_ids
+from pubsub_cluster.shm.catalogue.bulk import RowColumns, decimal_ids
 
 MISSING = np.iinfo(np.int32).min
 TOP = (1 << 25) - 1  # larger than any value: an open end

@@ -50,7 +50,7 @@ def check_spark() -> None:
     for package in NEEDED:
         if importlib.util.find_spec(package) is None:
             raise NotPrepared(f"{package} is not installed (the extra `spark`)")
-    from pubsub_cluster.pipeline.java import find_java_home
+    from pubsub_cluster.pipeline.spark.java import find_java_home
 
     try:
         with tempfile.TemporaryDirectory(prefix="pubsub-cluster-java-") as folder:

@@ -25,10 +25,10 @@ from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
 from pubsub_cluster.cli.demo import prepared, verify
 from pubsub_cluster.cli.demo.figure import FigureData, draw
 from pubsub_cluster.cli.demo.screen import Screen
-from pubsub_cluster.cli.progress import Progress
-from pubsub_cluster.cli.render import counted
+from pubsub_cluster.cli.output.progress import Progress
+from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.language.errors import CallerError, ClusterError, PubSubError
-from pubsub_cluster.pipeline.flight_tables import data_folder
+from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.cli.render import counted, shorten, table, terminal_width
+from pubsub_cluster.cli.output.render import counted, shorten, table, terminal_width
 
 NAME_WIDTH = 9
 INDENT = 3 + NAME_WIDTH

@@ -23,9 +23,9 @@ from numpy.typing import NDArray
 
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights
-from pubsub_cluster.language.json_form import expression_from_json
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 SAMPLED_FLIGHTS = 500
 SAMPLED_ALERTS = 4_000

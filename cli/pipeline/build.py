@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.cli.render import counted, size
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
-    from pubsub_cluster.shm.layout_folder import LayoutGeneration
+    from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 REFUSED_SHOWN_MAX = 10
 MEBIBYTE = 1 << 20
@@ -82,9 +82,9 @@ def build(
     check_output(output, output_kinds.LAYOUT, [*subscriptions, schema_file, events, statistics_dir])
     with Stages() as stages:
         spark = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.build import build as build_layouts
-        from pubsub_cluster.pipeline.places import absolute
-        from pubsub_cluster.pipeline.subscription_rows import read_subscriptions
+        from pubsub_cluster.pipeline.build.job import build as build_layouts
+        from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+        from pubsub_cluster.pipeline.io.row_positions import absolute
         from pubsub_cluster.tuner.messages import STATISTICS_FILE
 
         made = build_layouts(

@@ -31,7 +31,7 @@ def spark_session(cores: int | None) -> Any:
     from pubsub_cluster.language.errors import StartError
 
     try:
-        from pubsub_cluster.pipeline.session import get_session
+        from pubsub_cluster.pipeline.spark.session import get_session
     except ImportError as error:
         raise StartError(
             f"the pipeline needs Spark: {error}",

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.output.render import counted, number, table
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.cli.render import counted, number, table
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
-    from pubsub_cluster.pipeline.group_files import RejectedFile
-    from pubsub_cluster.tuner.groups import Groups
+    from pubsub_cluster.pipeline.groups.files import RejectedFile
+    from pubsub_cluster.tuner.multicast.groups import Groups
 
 METHODS = ("forgy", "pairwise", "spanning-tree")
 MEASURES = ("total", "mean")
@@ -79,9 +79,9 @@ def groups(
     check_output(output, output_kinds.GROUPS, [*event_paths, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.group_files import job_errors, open_events, write_groups
-        from pubsub_cluster.pipeline.groups import find_groups
-        from pubsub_cluster.tuner.groups import GroupOptions
+        from pubsub_cluster.pipeline.groups.files import job_errors, open_events, write_groups
+        from pubsub_cluster.pipeline.groups.job import find_groups
+        from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
         names = [name.strip() for name in attributes.split(",") if name.strip()]
         options = GroupOptions(group_count, kept_max, method, measure)

@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.cli.render import counted
 from pubsub_cluster.language.timestamps import parse_instant
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -93,8 +93,8 @@ def match(
 
 
 def _explain(layout_dir: Path, room_mib: int | None, as_json: bool) -> None:
-    from pubsub_cluster.pipeline.plan import choose_plan
-    from pubsub_cluster.shm.layout_folder import open_folder
+    from pubsub_cluster.pipeline.matching.plan import choose_plan
+    from pubsub_cluster.shm.files.layout_folder import open_folder
 
     generation = open_folder(layout_dir)
     plan = choose_plan(generation, _bytes(room_mib))

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.cli.render import counted
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
     from pubsub_cluster.benchmarks.flights.alerts import Alert
     from pubsub_cluster.language.schema import Schema
-    from pubsub_cluster.pipeline.raw import BadFile
+    from pubsub_cluster.pipeline.prepare.raw import BadFile
 
 REASONS_SHOWN_MAX = 12
 FILES_SHOWN_MAX = 12
@@ -102,7 +102,7 @@ def events(
       pubsub-cluster pipeline prepare events raw/*.csv --schema schema.json --map from=origin --output made
       pubsub-cluster pipeline prepare events log.ndjson --schema schema.json --id uuid --output made --json
     """
-    from pubsub_cluster.cli.match import renames
+    from pubsub_cluster.cli.rules.match import renames
 
     check_output(output, output_kinds.EVENTS, [*paths, schema_file, map_file])
     mapping = renames(maps, map_file)
@@ -112,7 +112,7 @@ def events(
         from pubsub_cluster.cli.pipeline.common import spark_session
 
         spark = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.prepare_events import prepare_events
+        from pubsub_cluster.pipeline.prepare.events import prepare_events
 
         found = prepare_events(
             spark, paths, schema, output, form=form, mapping=mapping, id_column=id_column, options=options,
@@ -162,7 +162,7 @@ def subscriptions(
         from pubsub_cluster.cli.pipeline.common import spark_session
 
         spark = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.subscriptions import prepare_subscriptions
+        from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
         found = prepare_subscriptions(
             spark, paths, schema, output, form=form, owner=owner, replace=replace, overwrite=overwrite,
@@ -198,7 +198,7 @@ def flights(
         from pubsub_cluster.cli.pipeline.common import spark_session
 
         spark = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.flights import prepare_flights
+        from pubsub_cluster.pipeline.prepare.flights import prepare_flights
 
         found = prepare_flights(spark, output, overwrite=overwrite, on_stage=stages.say)
         made = None
@@ -217,8 +217,8 @@ def _prepare_alerts(spark: Any, output: str, count: int, seed: int, overwrite: b
     """Draw alerts from the events that have been written, and prepare them."""
     from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
     from pubsub_cluster.benchmarks.flights.dataset import flights_of_events
-    from pubsub_cluster.pipeline.flight_tables import flights_schema
-    from pubsub_cluster.pipeline.subscriptions import prepare_subscriptions
+    from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     stages.say("drawing alerts")
     folder = Path(output) / ALERTS_FOLDER

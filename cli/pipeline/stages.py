@@ -12,8 +12,8 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
-from pubsub_cluster.cli.progress import start_live
-from pubsub_cluster.cli.render import printable
+from pubsub_cluster.cli.output.progress import start_live
+from pubsub_cluster.cli.output.render import printable
 
 if TYPE_CHECKING:
     from rich.live import Live

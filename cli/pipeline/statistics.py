@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
-from pubsub_cluster.cli.instants import instant_text
+from pubsub_cluster.cli.output.render import counted, number, table, terminal_width
+from pubsub_cluster.cli.output.timestamps import instant_text
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.cli.render import counted, number, table, terminal_width
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
@@ -58,7 +58,7 @@ def statistics(
     check_output(output, output_kinds.STATISTICS, [*events, schema_file])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.statistics import count_files, summarise, write_statistics
+        from pubsub_cluster.pipeline.build.statistics import count_files, summarise, write_statistics
 
         stages.say("counting")
         found = count_files(session, list(events), schema, event_id=event_id)

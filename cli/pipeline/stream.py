@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.cli.render import counted
 from pubsub_cluster.pipeline.outputs import check_stream_outputs
 
 if TYPE_CHECKING:
-    from pubsub_cluster.pipeline.stream_records import BatchRecord, FinishedBatches
+    from pubsub_cluster.pipeline.streaming.records import BatchRecord, FinishedBatches
 
 POLL_S = 0.2
 _RAISED = re.compile(r"^(?:Caused by: )?[\w.]*(?:Error|Exception): (.+)$", re.MULTILINE)
@@ -81,7 +81,7 @@ def stream(
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.stream import arriving_files, match_stream
-        from pubsub_cluster.pipeline.stream_records import FinishedBatches
+        from pubsub_cluster.pipeline.streaming.records import FinishedBatches
 
         finished = FinishedBatches(checkpoint)
         stages.say("starting the stream")

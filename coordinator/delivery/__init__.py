@@ -1,1 +1,4 @@
-"""From matches to subscribers: who listens, what a publication tells them, and by which way."""
+"""Sends notifications by unicast, by multicast or through a durable outbox.
+
+Start with `dispatcher`.
+"""

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import threading
 
-from pubsub_cluster.shm.entry_points import COMPILER_MODULE
+from pubsub_cluster.system.entry_points import COMPILER_MODULE
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.precompile import run_matching_kernels
 

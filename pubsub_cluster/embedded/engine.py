@@ -11,24 +11,24 @@ from typing import Any, Self
 
 import orjson
 
+from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, subscription_from
 from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.client.publishing import payload_of
-from pubsub_cluster.coordinator.clock import Clock, check_instant
+from pubsub_cluster.coordinator.storage.clock import Clock, check_instant
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import Event, change_items, chunks_of, document_of, written_form
 from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Explanation, Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
-from pubsub_cluster.language.batch import check_payload, decode_payload, event_values
 from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.language.explain import explain
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.payload import payload_from_documents
-from pubsub_cluster.language.protocol import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
+from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
+from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
 
 PRIVATE_ROWS_MAX = 1 << 20
 

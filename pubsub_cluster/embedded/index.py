@@ -9,12 +9,12 @@ from pubsub_cluster.embedded.interpreter import MatchedRows
 from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.batch import Payload
 from pubsub_cluster.language.errors import LimitError, PubSubError
+from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.payload_sample import PayloadSample
-from pubsub_cluster.workers.engine import EMPTY_GENERATION, MatchEngine
-from pubsub_cluster.workers.visible import Visibility
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.matching.visibility import Visibility
 
 log = logging.getLogger("pubsub_cluster.engine")
 

@@ -9,13 +9,13 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items
-from pubsub_cluster.language.change_items import ChangeItem
 from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.language.json_form import expression_to_json
 from pubsub_cluster.language.limits import INT64_MAX
-from pubsub_cluster.language.payload import document_from_dict
-from pubsub_cluster.language.protocol import Fields
-from pubsub_cluster.language.python_form import to_expression
+from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.python_form import to_expression
+from pubsub_cluster.protocol.batch.payload import document_from_dict
+from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.messages import Fields
 
 Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str
 T = TypeVar("T")

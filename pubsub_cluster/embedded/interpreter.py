@@ -10,9 +10,9 @@ import numpy as np
 
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.batch import Payload, decode_payload, event_values
 from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.naive import Test, compile_expression
+from pubsub_cluster.language.reference.naive import Test, compile_expression
+from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
 
 SUBSCRIPTIONS_MAX = 1_000
 BATCH_SIZE_BYTES_MAX = 1 << 20
@@ -64,7 +64,7 @@ class Interpreter:
             offsets.append(len(rows))
         self.spent_s += time.thread_time() - started_s
         if len(rows) > table.limits.matches_per_batch_max:
-            from pubsub_cluster.workers.pairs import too_many_matches  # imports Numba
+            from pubsub_cluster.workers.delta.pairs import too_many_matches  # imports Numba
 
             raise too_many_matches(len(rows), table.limits.matches_per_batch_max)
         return MatchedRows(np.array(offsets, np.int64), np.array(rows, np.int32), raw.refused)

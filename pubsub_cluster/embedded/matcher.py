@@ -8,9 +8,9 @@ from pubsub_cluster.embedded.interpreter import Interpreter, MatchedRows
 from pubsub_cluster.embedded.policy import INFORMED_EVENTS
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.batch import Payload, check_payload
-from pubsub_cluster.language.payload import payload_from_documents
-from pubsub_cluster.tuner.payload_sample import PayloadSample
+from pubsub_cluster.protocol.batch import Payload, check_payload
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 if TYPE_CHECKING:
     from pubsub_cluster.embedded.index import Index

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.language.explain import Explained, atom_line, missed_predicates, tree_lines
+from pubsub_cluster.language.reference.explain import Explained, atom_line, missed_predicates, tree_lines
 
 
 class Subscribed(dict[str, Any]):

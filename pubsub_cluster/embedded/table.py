@@ -9,25 +9,25 @@ from typing import Any, TypeGuard
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.coordinator.registry import Registry
-from pubsub_cluster.coordinator.staging import Answer
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.staging import Answer
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.sources import Sources
 from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.json_form import expression_from_json
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.protocol import Op
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import decoded
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_copy import copy_live_rows
-from pubsub_cluster.shm.catalogue_move import Copy
-from pubsub_cluster.shm.catalogue_rows import live_rows, window_of
-from pubsub_cluster.shm.catalogue_store import CatalogueStore, rows_for
-from pubsub_cluster.shm.change_groups import Change
+from pubsub_cluster.shm.catalogue.copy import copy_live_rows
+from pubsub_cluster.shm.catalogue.cutover import Copy
+from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
+from pubsub_cluster.shm.catalogue.store import CatalogueStore, rows_for
+from pubsub_cluster.shm.files.change_groups import Change
 
 DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from fake_cluster import FakeCluster
 
-from pubsub_cluster.client import Client, session, watch
+from pubsub_cluster.client import Client, session
+from pubsub_cluster.client.transport import heartbeat as watch
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
-from pubsub_cluster.language.protocol import Message, Op, reply_frames
+from pubsub_cluster.protocol.messages import Message, Op, reply_frames
 
 
 def live(coroutine: Coroutine[Any, Any, None]) -> None:

@@ -24,7 +24,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     UnknownIdError,
 )
-from pubsub_cluster.language.protocol import Message, Op, reply_frames
+from pubsub_cluster.protocol.messages import Message, Op, reply_frames
 
 # -- the catalogue ---------------------------------------------------------------------------------
 
@@ -291,8 +291,8 @@ def test_the_small_calls(cluster: FakeCluster, client: Client) -> None:
 
 
 def test_expressions_of_every_form_are_carried(cluster: FakeCluster, client: Client) -> None:
-    from pubsub_cluster.language.json_form import expression_from_json
-    from pubsub_cluster.language.python_form import attr
+    from pubsub_cluster.language.syntax.json_form import expression_from_json
+    from pubsub_cluster.language.syntax.python_form import attr
 
     body = {"attr": "x", "op": ">", "value": 1}
     for number, expression in enumerate([body, expression_from_json(body), attr("x") > 1]):
@@ -306,8 +306,8 @@ def test_a_listener_may_wait_out_a_silence_and_closes_without_the_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pubsub_cluster.client.session.HEARTBEAT_S", 0.1)
-    monkeypatch.setattr("pubsub_cluster.client.watch.HEARTBEAT_S", 0.1)
-    monkeypatch.setattr("pubsub_cluster.client.watch.SILENCE_TOLD_S", 0.2)
+    monkeypatch.setattr("pubsub_cluster.client.transport.heartbeat.HEARTBEAT_S", 0.1)
+    monkeypatch.setattr("pubsub_cluster.client.transport.heartbeat.SILENCE_TOLD_S", 0.2)
     monkeypatch.setattr("pubsub_cluster.client.session.UNLISTEN_S", 0.1)
     silences: list[str] = []
     fake = FakeCluster(tmp_path)

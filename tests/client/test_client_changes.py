@@ -10,7 +10,7 @@ import pytest
 from pubsub_cluster.client.changes import encode_item, encode_items
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.protocol import SUBSCRIBE_ITEM_FIELDS
+from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS
 
 EXPR = {"attr": "a", "op": "=", "value": 1}
 SIZE_BYTES_MAX = 1_000

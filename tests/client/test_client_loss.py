@@ -20,7 +20,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
-from pubsub_cluster.language.protocol import Message, Op, error_frames, reply_frames
+from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
 
 # -- time, loss, restarts --------------------------------------------------------------------------
 

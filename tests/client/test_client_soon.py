@@ -15,7 +15,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
-from pubsub_cluster.language.protocol import Message, Op, error_frames
+from pubsub_cluster.protocol.messages import Message, Op, error_frames
 
 
 def test_answers_come_as_they_come(cluster: FakeCluster, client: Client) -> None:
@@ -129,7 +129,7 @@ def test_unanswered_publications_are_sent_again_after_a_restart(tmp_data_dir: Pa
 def test_too_many_unanswered_publications_wait(
     cluster: FakeCluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pubsub_cluster.client.calls.PENDING_MAX", 4)
+    monkeypatch.setattr("pubsub_cluster.client.operations.calls.PENDING_MAX", 4)
     sent = []
     for number in range(20):
         sent.append(client.publish_soon([{"x": number}]))

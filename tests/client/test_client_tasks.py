@@ -7,7 +7,7 @@ from fake_cluster import SILENT, FakeCluster, Frames
 
 from pubsub_cluster.client import Client
 from pubsub_cluster.language.errors import ClusterError, ProtocolError, ReplyTimeoutError
-from pubsub_cluster.language.protocol import Message, Op, error_frames, reply_frames
+from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
 
 
 @pytest.mark.parametrize("call", ["backup", "restore", "verify"])
@@ -29,7 +29,7 @@ def test_a_cluster_that_is_gone_during_a_task_is_not_waited_for_long(
     cluster: FakeCluster, call: str, is_patient: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A restored catalogue is taken over for some seconds, without an answer."""
-    monkeypatch.setattr("pubsub_cluster.client.operating.AWAY_S_MAX", 0.5)
+    monkeypatch.setattr("pubsub_cluster.client.operations.admin.AWAY_S_MAX", 0.5)
 
     def script(_: FakeCluster, message: Message) -> Frames | None:
         return SILENT if message.op == Op.JOB else reply_frames(message.request, {"job": 7})

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.client.ordering import HELD_MAX, Ordering
+from pubsub_cluster.client.transport.ordering import HELD_MAX, Ordering
 
 WAIT_S = 1.0
 

@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 import pytest
 
+from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, STACK_VALUES_MAX, Ways, publish_list
+from pubsub_cluster.client.batches.encoding import Batch, Publication
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.client.publishing import Batch, Publication
-from pubsub_cluster.client.stacks import PARTS_IN_FLIGHT, STACK_VALUES_MAX, Ways, publish_list
-from pubsub_cluster.language.protocol import Answer, Message
+from pubsub_cluster.protocol.messages import Answer, Message
 
 EVENTS = 3
 

@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 NEVER = 1 << 62
 EXPRESSIONS = 200

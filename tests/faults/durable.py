@@ -35,7 +35,7 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
 from pubsub_cluster.language.errors import PubSubError, ReplyTimeoutError, StartError
-from pubsub_cluster.shm.fault_points import VARIABLE
+from pubsub_cluster.system.fault_points import VARIABLE
 
 PATIENCE_S = 60.0
 SILENCE_S = 0.5  # after which a client asks whether the cluster is there: more restarts fit into a run

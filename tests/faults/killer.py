@@ -1,8 +1,8 @@
 """Kills: which process, when; and the restart of a coordinator as a supervisor does it.
 
-A kill is at a random instant, or at a named one: then a file is put where `shm.fault_points` looks, and the
-process that comes by kills itself. Children are found in ``/proc``, so that one that has just been started,
-and has said nothing yet, is killed as well.
+A kill is at a random instant, or at a named one: then a file is put where `system.fault_points` looks, and
+the process that comes by kills itself. Children are found in ``/proc``, so that one that has just been
+started, and has said nothing yet, is killed as well.
 
 A retainer's death counts when its coordinator has noticed it: what is handed to a dead one until then is lost
 with it.
@@ -21,15 +21,15 @@ from pathlib import Path
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.language.errors import PubSubError, StartError
-from pubsub_cluster.shm.owner import list_segments
+from pubsub_cluster.shm.segments.owner import list_segments
 
 WORKER, TUNER, COORDINATOR = "worker", "tuner", "coordinator"
 RETAINER, KEEPER = "retainer", "keeper"
 _MODULES = {
     WORKER: b"workers.process",
     TUNER: b"tuner.process",
-    RETAINER: b"workers.retainer",
-    KEEPER: b"coordinator.keeper",
+    RETAINER: b"workers.retained.process",
+    KEEPER: b"coordinator.maintenance.process",
 }
 _KEEPING = (
     "keeper.task keeper.send packed.add packed.sync packed.finish packed.rename packed.names "

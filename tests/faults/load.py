@@ -37,7 +37,7 @@ from pubsub_cluster.language.errors import (
     ReplyTimeoutError,
     UnknownIdError,
 )
-from pubsub_cluster.language.protocol import Op
+from pubsub_cluster.protocol.messages import Op
 
 PATIENCE_S = float(os.environ.get("FAULT_PATIENCE_S", "120"))
 """Longer than a series of restarts takes where nothing else runs: what is answered later counts as lost."""

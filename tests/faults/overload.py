@@ -21,9 +21,9 @@ import zmq
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks import record
-from pubsub_cluster.client.publishing import publication_of
-from pubsub_cluster.coordinator.unread import ALL_SIZE_BYTES_MAX
-from pubsub_cluster.language.protocol import Answer, Op, request_frames
+from pubsub_cluster.client.batches.encoding import publication_of
+from pubsub_cluster.coordinator.transport.send_backlog import ALL_SIZE_BYTES_MAX
+from pubsub_cluster.protocol.messages import Answer, Op, request_frames
 
 SUBSCRIPTIONS = 2_000
 EVENTS_PER_BATCH = 10

@@ -41,8 +41,8 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.shm.fault_points import VARIABLE
-from pubsub_cluster.shm.owner import list_segments
+from pubsub_cluster.shm.segments.owner import list_segments
+from pubsub_cluster.system.fault_points import VARIABLE
 
 SNAPSHOT_AFTER = 50  # changes at rest; ten times as many under load: every few seconds
 RESTORES = 4

@@ -18,12 +18,12 @@ from click.testing import CliRunner
 
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.coordinator.clock import Clock
-from pubsub_cluster.coordinator.marks import MARKS_FILE, Marks
-from pubsub_cluster.coordinator.store import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.clock import Clock
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Marks
 from pubsub_cluster.language.errors import CallerError, PubSubError, StartError, StoreError
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 ROOT = Path(__file__).parent.parent.parent
 DISK_SIZE_BYTES = 3 << 20

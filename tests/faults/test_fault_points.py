@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from killer import POINTS, RESTORE_POINTS
 
-from pubsub_cluster.shm import fault_points
-from pubsub_cluster.shm.fault_points import VARIABLE, fault_point
+from pubsub_cluster.system import fault_points
+from pubsub_cluster.system.fault_points import VARIABLE, fault_point
 
 ROOT = Path(__file__).parent.parent.parent
 SCRIPT = """
 import sys
-from pubsub_cluster.shm.fault_points import fault_point
+from pubsub_cluster.system.fault_points import fault_point
 
 @fault_point("test.step")
 def step(number):

@@ -16,12 +16,12 @@ import killer as killer_module
 import pytest
 from killer import COORDINATOR, RETAINER, Killer
 
-from pubsub_cluster.shm.fault_points import VARIABLE
+from pubsub_cluster.system.fault_points import VARIABLE
 
 POINT = "before.retainer.retain"
 SCRIPT = """
 import time
-from pubsub_cluster.shm.fault_points import fault_point
+from pubsub_cluster.system.fault_points import fault_point
 
 @fault_point("retainer.retain")
 def step():
@@ -37,7 +37,7 @@ while True:
 def retainer(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
     """A process that looks like a retainer; its coordinator is this one, which collects it when it wants."""
     child = subprocess.Popen(
-        [sys.executable, "-c", SCRIPT, "workers.retainer"],
+        [sys.executable, "-c", SCRIPT, "workers.retained.process"],
         env={**os.environ, VARIABLE: str(tmp_path)},
         stdout=subprocess.PIPE,
     )

@@ -10,9 +10,9 @@ import pytest
 from clusters import stopped, wait_until
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.coordinator.poison import POISON_DIR
+from pubsub_cluster.coordinator.events.poison_batches import POISON_DIR
 from pubsub_cluster.language.errors import PoisonBatchError
-from pubsub_cluster.shm.fault_points import VARIABLE
+from pubsub_cluster.system.fault_points import VARIABLE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(200)]
 AT_A_TASK = "before.page.write"  # matched, and about to be answered

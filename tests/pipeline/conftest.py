@@ -23,7 +23,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     from pyspark import SparkContext
 
-    from pubsub_cluster.pipeline.session import local_session
+    from pubsub_cluster.pipeline.spark.session import local_session
 
     scratch = tmp_path_factory.mktemp("spark")
     connect = {

@@ -11,7 +11,7 @@ import sys
 from click.testing import CliRunner
 
 from pubsub_cluster.cli.pipeline.command import pipeline
-from pubsub_cluster.pipeline.session import get_session
+from pubsub_cluster.pipeline.spark.session import get_session
 
 
 def main() -> None:

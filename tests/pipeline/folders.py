@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_packed import pack_catalogue
-from pubsub_cluster.shm.layout_folder import (
+from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
     begin_generation,
     publish_generation,

@@ -14,27 +14,27 @@ from hypothesis import strategies as st
 from matching_cases import raw_batch, rows_of_events
 from strategies import cases
 
-from pubsub_cluster.coordinator.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.json_form import expression_to_json
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue_merge import append_packed
-from pubsub_cluster.shm.catalogue_packed import PackedCatalogue, pack_catalogue
-from pubsub_cluster.shm.catalogue_rows import window_of
-from pubsub_cluster.shm.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.layout_folder import map_changes, map_part
-from pubsub_cluster.workers.engine import MatchEngine
+from pubsub_cluster.shm.catalogue.merge import append_packed
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
+from pubsub_cluster.shm.catalogue.rows import window_of
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files.layout_folder import map_changes, map_part
+from pubsub_cluster.workers.matching.engine import MatchEngine
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
 
-from pubsub_cluster.pipeline import fragments as of_fragments  # noqa: E402
-from pubsub_cluster.pipeline.fragments import COLUMNS, FragmentWriter, Written, map_fragment  # noqa: E402
-from pubsub_cluster.pipeline.parts import (  # noqa: E402
+from pubsub_cluster.pipeline.build import fragments as of_fragments  # noqa: E402
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, Written, map_fragment  # noqa: E402
+from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
     Placed,
     make_changes,
     make_part,

@@ -17,11 +17,11 @@ from test_build_files import answers
 
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.errors import CallerError, StoreError
-from pubsub_cluster.language.naive import holds
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.language.text_form import parse_text
-from pubsub_cluster.shm.change_groups import Change
-from pubsub_cluster.shm.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -55,7 +55,7 @@ def changes_in(made: LayoutGeneration) -> list[Change]:
 
 
 def test_layouts_are_the_same_however_rows_are_dealt(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build import build
+    from pubsub_cluster.pipeline.build.job import build
 
     numbers = list(range(ROWS))
     events = spark.createDataFrame(
@@ -88,7 +88,7 @@ def test_layouts_are_the_same_however_rows_are_dealt(spark: SparkSession, tmp_pa
 def test_what_cannot_be_built_leaves_nothing(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from pubsub_cluster.pipeline import build as module
+    from pubsub_cluster.pipeline.build import job as module
 
     with pytest.raises(CallerError, match="lack columns"):
         module.build(spark.range(3), tmp_path)
@@ -119,7 +119,7 @@ def test_a_killed_worker_changes_nothing(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In each stage a task writes a file, and its worker dies before that is told."""
-    from pubsub_cluster.pipeline import build as module
+    from pubsub_cluster.pipeline.build import job as module
 
     marks, told = tmp_path, module._told
 
@@ -144,7 +144,7 @@ def test_a_killed_worker_changes_nothing(
 
 
 def test_handles_that_are_given_stay(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build import build
+    from pubsub_cluster.pipeline.build.job import build
 
     rows = [("a", "x = 1", 9), ("b", "x = 1", 4), ("c", "x = 1", 9)]
     made = build(spark.createDataFrame(rows, "id string, expr string, handle long"), tmp_path)
@@ -153,7 +153,7 @@ def test_handles_that_are_given_stay(spark: SparkSession, tmp_path: Path) -> Non
 
 
 def test_lines_are_what_load_takes() -> None:
-    from pubsub_cluster.pipeline.subscription_rows import is_of_lines, row_of_line, rows_of_lines
+    from pubsub_cluster.pipeline.build.subscription_rows import is_of_lines, row_of_line, rows_of_lines
 
     assert row_of_line(
         b'{"id": "x", "expr": {"attr": "a", "op": "=", "value": 1}, "metadata": {"n": 1}}'

@@ -74,7 +74,7 @@ def test_a_remote_session_does_what_a_local_one_does(
 def test_a_command_may_be_submitted(tmp_path: Path) -> None:
     pyspark = pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     from pubsub_cluster.cli import __main__ as script
-    from pubsub_cluster.pipeline.java import find_java_home
+    from pubsub_cluster.pipeline.spark.java import find_java_home
 
     write_inputs(tmp_path)
     write_folder(

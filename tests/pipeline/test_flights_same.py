@@ -14,8 +14,8 @@ from layout_folders import build_folder
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
-from pubsub_cluster.language.json_form import expression_from_json
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 

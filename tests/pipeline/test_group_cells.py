@@ -14,8 +14,8 @@ from owned_catalogue import owned_catalogue
 pa = pytest.importorskip("pyarrow", reason="the extra `arrow` is not installed")
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema  # noqa: E402
-from pubsub_cluster.pipeline import group_cells  # noqa: E402
-from pubsub_cluster.pipeline.group_cells import (  # noqa: E402
+from pubsub_cluster.pipeline.groups import cells as group_cells  # noqa: E402
+from pubsub_cluster.pipeline.groups.cells import (  # noqa: E402
     OWNER_CELLS,
     REFUSED,
     Layout,
@@ -30,9 +30,9 @@ from pubsub_cluster.pipeline.group_cells import (  # noqa: E402
     totals_of,
 )
 from pubsub_cluster.shm.catalogue import CatalogueReader  # noqa: E402
-from pubsub_cluster.tuner.grid import OUTSIDE, Dimension, make_grid  # noqa: E402
-from pubsub_cluster.tuner.group_forming import form  # noqa: E402
-from pubsub_cluster.tuner.groups import (  # noqa: E402
+from pubsub_cluster.tuner.multicast.clustering import form  # noqa: E402
+from pubsub_cluster.tuner.multicast.grid import OUTSIDE, Dimension, make_grid  # noqa: E402
+from pubsub_cluster.tuner.multicast.groups import (  # noqa: E402
     GroupOptions,
     Interests,
     catalogue_interests,
@@ -74,7 +74,7 @@ def many_interests(draw: st.DrawFn) -> Interests:
 @settings(max_examples=60)
 @given(interests=many_interests(), sizes=st.lists(st.integers(0, 50), max_size=3), seed=st.integers(0, 9))
 def test_workers_find_what_is_found_at_hand(interests: Interests, sizes: list[int], seed: int) -> None:
-    """Every step from owners to members, over any batches, against `tuner.groups.form_groups`."""
+    """Every step from owners to members, over any batches, against `tuner.multicast.groups.form_groups`."""
     weight = np.random.default_rng(seed).integers(0, 4, GRID.cell_count).astype(np.float64)
     options = GroupOptions(3, 6)
     batches = owner_batches(interests, sizes)

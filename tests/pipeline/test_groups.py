@@ -18,7 +18,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.tuner.groups import GroupOptions, catalogue_interests, form_groups
+from pubsub_cluster.tuner.multicast.groups import GroupOptions, catalogue_interests, form_groups
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -28,7 +28,7 @@ OPTIONS = GroupOptions(4, 30)
 
 def test_groups_on_spark_are_those_at_hand(spark: SparkSession, tmp_path: Path) -> None:
     """From a layout of two parts; and interests from a table of rectangles."""
-    from pubsub_cluster.pipeline.groups import find_groups, group_owners, rectangle_interests
+    from pubsub_cluster.pipeline.groups.job import find_groups, group_owners, rectangle_interests
 
     rng = np.random.default_rng(5)
     subscriptions: list[tuple[str, str]] = []
@@ -116,7 +116,7 @@ def test_what_a_worker_raised_is_told() -> None:
     pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     from pyspark.errors import PythonException
 
-    from pubsub_cluster.pipeline.group_files import job_errors
+    from pubsub_cluster.pipeline.groups.files import job_errors
 
     raised = "pubsub_cluster.language.errors.StoreError: the part is damaged"
     told = pytest.raises(ClusterError, match=r"a job on Spark failed; seen .*StoreError: the part is damaged")

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from pubsub_cluster.language.errors import StartError
-from pubsub_cluster.pipeline.java import find_java_home, java_version
+from pubsub_cluster.pipeline.spark.java import find_java_home, java_version
 
 
 def write_java(folder: Path, says: str) -> Path:

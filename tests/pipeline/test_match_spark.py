@@ -15,8 +15,8 @@ import pytest
 from folders import write_folder
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 

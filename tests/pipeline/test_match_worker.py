@@ -19,24 +19,24 @@ from hypothesis import strategies as st
 from strategies import Case, cases
 from vectors import Result, load_vectors, run_vector
 
-from pubsub_cluster.language.batch import Payload
 from pubsub_cluster.language.errors import LimitError, StoreError
-from pubsub_cluster.language.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.naive import NaiveMatcher
-from pubsub_cluster.pipeline import engine as engines
-from pubsub_cluster.pipeline import match_worker
-from pubsub_cluster.pipeline.engine import PartsEngine, Selection
-from pubsub_cluster.pipeline.events import column_payload, json_payload
-from pubsub_cluster.pipeline.match_worker import Answer, FileEvents, match_slices
-from pubsub_cluster.pipeline.plan import (
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
+from pubsub_cluster.pipeline.matching import engine as engines
+from pubsub_cluster.pipeline.matching import task as match_worker
+from pubsub_cluster.pipeline.matching.engine import PartsEngine, Selection
+from pubsub_cluster.pipeline.matching.events import column_payload, json_payload
+from pubsub_cluster.pipeline.matching.plan import (
     TASK_BYTES_MAX,
     TASK_BYTES_MIN,
     FileSlice,
     choose_plan,
     deal_files,
 )
-from pubsub_cluster.shm.layout_folder import open_folder
+from pubsub_cluster.pipeline.matching.task import Answer, FileEvents, match_slices
+from pubsub_cluster.protocol.batch import Payload
+from pubsub_cluster.shm.files.layout_folder import open_folder
 
 PLAIN = Answer(0, True, True)
 TYPES = {"event_id": pa.int64(), "price": pa.int64(), "symbol": pa.string()}

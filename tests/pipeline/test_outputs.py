@@ -126,7 +126,7 @@ def test_functions_know_their_inputs(spark: SparkSession, tmp_path: Path) -> Non
     from folders import write_folder
 
     from pubsub_cluster.pipeline.match import match_events, match_files
-    from pubsub_cluster.pipeline.prepare_events import prepare_events
+    from pubsub_cluster.pipeline.prepare.events import prepare_events
     from pubsub_cluster.pipeline.results import write_result
     from pubsub_cluster.pipeline.stream import arriving_files, match_stream
 

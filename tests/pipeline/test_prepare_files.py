@@ -33,7 +33,7 @@ def by_place(rejects: str) -> list[tuple[Any, ...]]:
 
 
 def test_csv_with_everything_that_can_be_wrong(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.prepare_events import prepare_events
+    from pubsub_cluster.pipeline.prepare.events import prepare_events
 
     raw = tmp_path / "raw"
     raw.mkdir()
@@ -67,7 +67,7 @@ def test_csv_with_everything_that_can_be_wrong(spark: SparkSession, tmp_path: Pa
 
 
 def test_parquet_files_that_are_damaged_or_of_another_type(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.prepare_events import prepare_events
+    from pubsub_cluster.pipeline.prepare.events import prepare_events
 
     raw = tmp_path / "raw"
     raw.mkdir()
@@ -96,7 +96,7 @@ def test_parquet_files_that_are_damaged_or_of_another_type(spark: SparkSession, 
 
 
 def test_lines_of_json_are_numbered_over_blocks(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.prepare_events import prepare_events
+    from pubsub_cluster.pipeline.prepare.events import prepare_events
 
     lines = [json.dumps({"n": i, "name": f"x{i}"}) for i in range(30)]
     lines[3], lines[10], lines[25] = "", "{", '{"n": "25", "name": 5}'
@@ -114,7 +114,7 @@ def test_lines_of_json_are_numbered_over_blocks(spark: SparkSession, tmp_path: P
 
 
 def test_subscriptions_lose_repeats_and_bad_lines_only(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.subscriptions import prepare_subscriptions
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     raw = tmp_path / "raw"
     raw.mkdir()
@@ -175,9 +175,9 @@ def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_p
     from pubsub_cluster.benchmarks.flights.dataset import flights_of_events, read_flights
     from pubsub_cluster.cli.demo.prepared import alerts_of_subscriptions
     from pubsub_cluster.cli.pipeline.prepare import write_alerts
-    from pubsub_cluster.pipeline.flight_tables import flights_schema
-    from pubsub_cluster.pipeline.flights import prepare_flights
-    from pubsub_cluster.pipeline.subscriptions import prepare_subscriptions
+    from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
+    from pubsub_cluster.pipeline.prepare.flights import prepare_flights
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     folder = write_extract(tmp_path / "extract")
     own = read_flights(folder)

@@ -142,7 +142,7 @@ def canonical(attribute: Attribute, value: Any) -> Any:
 def test_spark_judges_values_as_the_language_does(spark: SparkSession, rows: list[dict[str, Any]]) -> None:
     from pyspark.sql import functions as F
 
-    from pubsub_cluster.pipeline.prepare import PROBLEMS, REJECTED, validate
+    from pubsub_cluster.pipeline.prepare.tables import PROBLEMS, REJECTED, validate
 
     pairs = [(f"{kind}_{domain}", kind, domain) for kind, taken in TAKEN.items() for domain in sorted(taken)]
     schema = ", ".join(f"{kind} {kind}" for kind in VALUES)
@@ -184,7 +184,7 @@ def test_spark_judges_values_as_the_language_does(spark: SparkSession, rows: lis
 
 
 def test_every_other_type_is_refused_before_a_job_starts(spark: SparkSession) -> None:
-    from pubsub_cluster.pipeline.prepare import validate
+    from pubsub_cluster.pipeline.prepare.tables import validate
 
     extra: dict[str, set[DomainKind]] = {
         "decimal(9,2)": {DomainKind.FLOAT}, "binary": set(), "array<long>": set(), "map<string,long>": set(),
@@ -216,7 +216,13 @@ def test_refused_types_have_no_value_that_the_language_takes() -> None:
 
 
 def test_columns_are_mapped_by_name_and_path(spark: SparkSession) -> None:
-    from pubsub_cluster.pipeline.prepare import good_events, left_out, map_columns, rejected_values, validate
+    from pubsub_cluster.pipeline.prepare.tables import (
+        good_events,
+        left_out,
+        map_columns,
+        rejected_values,
+        validate,
+    )
 
     raw = spark.sql("select 1 as a, named_struct('b', 'x', 'c d', 2) as s, 3 as `e.f`")
     mapped = raw.transform(map_columns({"a": "n", "s.c d": "m.x"}))
@@ -242,7 +248,7 @@ def test_columns_are_mapped_by_name_and_path(spark: SparkSession) -> None:
 
 
 def test_a_schema_with_event_types_is_refused() -> None:
-    from pubsub_cluster.pipeline.prepare import validate
+    from pubsub_cluster.pipeline.prepare.tables import validate
 
     with pytest.raises(CallerError, match="with event types are not prepared"):
         validate(Schema.from_json({"types": []}))

@@ -20,10 +20,10 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.client.listener import NOTIFICATIONS_QUEUED_MAX
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.pipeline import source_reader
 from pubsub_cluster.pipeline.source import FORMAT, ClusterSource, register
-from pubsub_cluster.pipeline.source_reader import NotificationReader
-from pubsub_cluster.pipeline.source_writer import ClusterWriter, WriteOptions, publish_rows
+from pubsub_cluster.pipeline.streaming import source_reader
+from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
+from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter, WriteOptions, publish_rows
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -14,22 +14,18 @@ from click.testing import CliRunner
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.cli.pipeline.statistics import page
-from pubsub_cluster.language.batch import decode_payload, event_values, payload_from_columns
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
-from pubsub_cluster.tuner.frequencies import EventCounter, Frequencies
-from pubsub_cluster.tuner.frequencies_file import read_frequencies
+from pubsub_cluster.protocol.batch import decode_payload, event_values, payload_from_columns
 from pubsub_cluster.tuner.messages import STATISTICS_FILE
+from pubsub_cluster.tuner.statistics.frequencies import EventCounter, Frequencies
+from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 import pyarrow.parquet as pq  # noqa: E402
 
-from pubsub_cluster.pipeline import statistics  # noqa: E402
-from pubsub_cluster.pipeline.columns import Packed  # noqa: E402
-from pubsub_cluster.pipeline.parquet_files import find_files  # noqa: E402
-from pubsub_cluster.pipeline.plan import deal_files  # noqa: E402
-from pubsub_cluster.pipeline.rejects import Rejects  # noqa: E402
-from pubsub_cluster.pipeline.statistics import (  # noqa: E402
+from pubsub_cluster.pipeline.build import statistics  # noqa: E402
+from pubsub_cluster.pipeline.build.statistics import (  # noqa: E402
     Statistics,
     count_batches,
     count_events,
@@ -39,7 +35,11 @@ from pubsub_cluster.pipeline.statistics import (  # noqa: E402
     summarise,
     write_statistics,
 )
-from pubsub_cluster.tuner.frequencies_file import from_bytes  # noqa: E402
+from pubsub_cluster.pipeline.io.parquet_files import find_files  # noqa: E402
+from pubsub_cluster.pipeline.io.rejects import Rejects  # noqa: E402
+from pubsub_cluster.pipeline.matching.columns import Packed  # noqa: E402
+from pubsub_cluster.pipeline.matching.plan import deal_files  # noqa: E402
+from pubsub_cluster.tuner.statistics.frequencies_file import from_bytes  # noqa: E402
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

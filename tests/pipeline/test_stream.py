@@ -15,7 +15,7 @@ from folders import write_folder
 
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.errors import CallerError, StoreError
-from pubsub_cluster.pipeline.stream_records import (
+from pubsub_cluster.pipeline.streaming.records import (
     BatchRecord,
     FinishedBatches,
     batch_path,
@@ -23,7 +23,7 @@ from pubsub_cluster.pipeline.stream_records import (
     read_batch,
     write_batch,
 )
-from pubsub_cluster.shm.layout_folder import GENERATIONS_KEPT
+from pubsub_cluster.shm.files.layout_folder import GENERATIONS_KEPT
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -64,7 +64,7 @@ def test_a_generation_that_is_gone_is_not_replaced_by_another(tmp_path: Path) ->
 
 
 def test_damaged_records_are_told_and_old_ones_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from pubsub_cluster.pipeline import stream_records
+    from pubsub_cluster.pipeline.streaming import records as stream_records
 
     write_folder(tmp_path / "layout", OLD)
     for text in ("{", "{}", "[1]"):

@@ -1,1 +1,4 @@
-"""Numba kernels and, beside each, its plain reference."""
+"""The Numba kernels, in the order of use: `parsing`, `encoding`, `strings`, `matching`, `delta`.
+
+Start with `_jit`.
+"""

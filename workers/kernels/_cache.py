@@ -18,7 +18,7 @@ import numba
 import numpy as np
 from numba.core import caching, compiler, config, serialize, sigutils, types
 
-from pubsub_cluster.workers.kernel_store import KernelStore, cache_roots
+from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
 from pubsub_cluster.workers.kernels._sources import source_digest
 
 STORE = KernelStore(cache_roots())

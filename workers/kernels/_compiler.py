@@ -18,7 +18,7 @@ import numba
 from numba.core import codegen, compiler, registry, typed_passes, types, untyped_passes
 from numba.core.compiler_lock import global_compiler_lock
 
-from pubsub_cluster.workers.compile_progress import CompileProgress
+from pubsub_cluster.workers.compilation.progress import CompileProgress
 from pubsub_cluster.workers.kernels import _cache
 from pubsub_cluster.workers.kernels._passes import LeanLowering, MemoizedTyping
 

@@ -89,7 +89,7 @@ class Settled:
 
     A dispatcher finds out the type of every array of every call, which takes ten times as long as handing
     them over: for one event that is longer than matching it. Nothing of that is left here, so whoever calls
-    must know the types (`workers.inputs`); with `NUMBA_BOUNDSCHECK` they are compared.
+    must know the types (`workers.kernels.inputs`); with `NUMBA_BOUNDSCHECK` they are compared.
 
     Parameters
     ----------

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
-from pubsub_cluster.workers.kernels.visible import ORDERED_MAX
+from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
 
 
 def evaluate(program: list[int], truth: dict[int, Any], ones: int) -> int:

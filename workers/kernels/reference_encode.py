@@ -9,10 +9,10 @@ from bisect import bisect_left
 from typing import Any
 
 from pubsub_cluster.language.values import number_key
-from pubsub_cluster.shm.code_space import FALSE_LABEL, FIRST_NUMBER_LABEL
-from pubsub_cluster.workers.kernels.columns import BOOLEANS, DOUBLES, INTEGERS, NO_BUFFER, TEXTS
-from pubsub_cluster.workers.kernels.entries import KIND_BOOLEAN, KIND_NUMBER
-from pubsub_cluster.workers.kernels.lookup import HASH
+from pubsub_cluster.shm.index.code_space import FALSE_LABEL, FIRST_NUMBER_LABEL
+from pubsub_cluster.workers.kernels.encoding.columns import BOOLEANS, DOUBLES, INTEGERS, NO_BUFFER, TEXTS
+from pubsub_cluster.workers.kernels.encoding.lookup import HASH
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER
 
 
 def encode_numbers(event: Any, keys: Any, numbers: Any, attribute: Any, at: Any, out: Any) -> Any:

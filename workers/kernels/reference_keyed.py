@@ -6,7 +6,7 @@ from typing import Any
 
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key
-from pubsub_cluster.shm.code_space import (
+from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
     FIRST_NUMBER_LABEL,
     TRUE_LABEL,
@@ -15,7 +15,7 @@ from pubsub_cluster.shm.code_space import (
     number_label,
     text_label,
 )
-from pubsub_cluster.workers.kernels.keyed_tables import (
+from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     CLAUSES,
     COUNT_BITS,
     KEY_WIDTH,

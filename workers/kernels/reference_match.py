@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.shm import blob as form
-from pubsub_cluster.shm.blob import PROGRAM_HOLDS, TABLE_DIRECT, mix_key, partition_of
+from pubsub_cluster.shm.index import blob as form
+from pubsub_cluster.shm.index.blob import PROGRAM_HOLDS, TABLE_DIRECT, mix_key, partition_of
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
 
 

@@ -6,10 +6,10 @@ import re
 from typing import Any
 
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.workers.kernels import like
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
-from pubsub_cluster.workers.kernels.automaton import HAS_NEXT, NO_NEEDLE, START_BYTE, STOP_BYTE
-from pubsub_cluster.workers.kernels.bits import HEAP_USED, NO_GROUP, NO_MACHINE, STAMP, TEXT_COUNT
+from pubsub_cluster.workers.kernels.strings import like
+from pubsub_cluster.workers.kernels.strings.automaton import HAS_NEXT, NO_NEEDLE, START_BYTE, STOP_BYTE
+from pubsub_cluster.workers.kernels.strings.bits import HEAP_USED, NO_GROUP, NO_MACHINE, STAMP, TEXT_COUNT
 
 _STATE_BITS = 28
 

@@ -3,8 +3,8 @@
 A leaf is given the groups or arrays that it needs, never all: each array is seven words to the compiler, and
 how long compiling takes is a matter of those.
 
-`MatchTables` are columns of a layout (`shm.columns`, family "layout") and this worker's share; `EventTables`
-an encoded batch; `Scratch` belongs to one kernel thread and one layout.
+`MatchTables` are columns of a layout (`shm.segments.columns`, family "layout") and this worker's share;
+`EventTables` an encoded batch; `Scratch` belongs to one kernel thread and one layout.
 
 A *part code* is ``2 * attribute + by_cell``: what one part of a table's key is made of. A *digit* is the
 number that an event's label gives for it: its point, or a cell.
@@ -119,7 +119,8 @@ class Programs(NamedTuple):
 
 
 class MatchTables(NamedTuple):
-    """What the kernel reads of a layout and of this worker's share; columns as in `shm.layout.LayoutView`."""
+    """What the kernel reads of a layout and of this worker's share; columns as in
+    `shm.index.layout.LayoutView`."""
 
     points: Any  # Points
     flags: Any  # FlagLists

@@ -1,8 +1,8 @@
 """LESUB's event model: the furniture example, random sequences of the extension rules, types and hierarchies.
 
-Everything is asked of the language itself (`language/event_types.py`, `language/schema_rules.py`, the naive
-matcher); nothing is timed. The paper's text has lost the names of its first type and most symbols: here it is
-``period_item``, and the annotations are those of claims.md.
+Everything is asked of the language itself (`language/schema/event_types.py`, `language/schema/extensions.py`,
+the naive matcher); nothing is timed. The paper's text has lost the names of its first type and most symbols:
+here it is ``period_item``, and the annotations are those of claims.md.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
 )
 from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.naive import NaiveMatcher
+from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.schema_rules import RULES, extended
-from pubsub_cluster.language.text_form import parse_text
+from pubsub_cluster.language.schema.extensions import RULES, extended
+from pubsub_cluster.language.syntax.text_form import parse_text
 
 SEQUENCES: dict[Scale, int] = {"small": 200, "paper": 2_000}
 RULES_PER_SEQUENCE, EVENTS_PER_SEQUENCE = 30, 20

@@ -1,9 +1,9 @@
 """RIABOV figure 6: unicast or multicast, decided per event by a threshold, on a simulated network.
 
 STOCK's subscriptions lie at the nodes of a transit-stub network (`network.Network`). Groups are formed from
-a grid over the event space (`tuner.groups`: the T cells of the greatest p(g) * #l(g)) by Forgy k-means,
-pairwise grouping, or a minimum spanning tree. An event goes to nobody, to each interested node, or to its
-cell's group, as section 4 has it; what that costs is told as the share of what could be saved (D-23):
+a grid over the event space (`tuner.multicast.groups`: the T cells of the greatest p(g) * #l(g)) by Forgy
+k-means, pairwise grouping, or a minimum spanning tree. An event goes to nobody, to each interested node, or
+to its cell's group, as section 4 has it; what that costs is told as the share of what could be saved (D-23):
 
     improvement = 100 * (unicast - cost) / (unicast - ideal),   ideal: a group of exactly those interested
 
@@ -12,13 +12,13 @@ of one of them; probabilities of cells are those of `SAMPLE` publications other 
 grid has C intervals per dimension, three for bst; C is not given: ours (`CELLS`) is the one of `CELLS_TRIED`
 with which Forgy saves most at t = 15 %, over all modes and groups, which is what whoever runs it would take.
 
-The distance of a cell from a group can be read in two ways (`tuner.group_forming`): the increase of the
-waste of a message (``mean``), Forgy's groups renewed once per pass, which are the definitions D-20 and D-21
-and decide the verdicts; and that of all expected waste (``total``), renewed by each move, which the product
-has (ADR 20). What holds for passes holds for step 1, where the other cells join: all at once, or each to the
-groups that those before it made. In either Forgy starts from the n heaviest cells, as in the paper; the
-product does not. Costs are those of dense mode, which the paper assumes; application-level multicast stands
-beside it. What else can be read in the text, and what becomes of RIABOV-14 then: `figure6`.
+The distance of a cell from a group can be read in two ways (`tuner.multicast.clustering`): the increase of
+the waste of a message (``mean``), Forgy's groups renewed once per pass, which are the definitions D-20 and
+D-21 and decide the verdicts; and that of all expected waste (``total``), renewed by each move, which the
+product has (ADR 20). What holds for passes holds for step 1, where the other cells join: all at once, or each
+to the groups that those before it made. In either Forgy starts from the n heaviest cells, as in the paper;
+the product does not. Costs are those of dense mode, which the paper assumes; application-level multicast
+stands beside it. What else can be read in the text, and what becomes of RIABOV-14 then: `figure6`.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ from pubsub_cluster.benchmarks.reproductions.outcome import Note, Scale
 from pubsub_cluster.benchmarks.reproductions.riabov.network import RECEIVERS, Bools, Network
 from pubsub_cluster.benchmarks.workloads.stock import ATTRIBUTES, MIXTURES, Stock
 from pubsub_cluster.language.arrays import F8, I8, U8
-from pubsub_cluster.tuner.grid import Dimension, Grid, make_grid
-from pubsub_cluster.tuner.group_forming import METHODS, Renewal, Start, forgy, form, group_members
-from pubsub_cluster.tuner.groups import (
+from pubsub_cluster.tuner.multicast.clustering import METHODS, Renewal, Start, forgy, form, group_members
+from pubsub_cluster.tuner.multicast.grid import Dimension, Grid, make_grid
+from pubsub_cluster.tuner.multicast.groups import (
     CATCH_ALL,
     GroupOptions,
     Interests,
@@ -46,7 +46,7 @@ from pubsub_cluster.tuner.groups import (
     cell_totals,
     keep_cells,
 )
-from pubsub_cluster.tuner.interest import rectangle_cells
+from pubsub_cluster.tuner.multicast.interest import rectangle_cells
 
 SUBSCRIPTIONS, KEPT_CELLS = 1_000, 200
 CELLS_TRIED = (4, 6, 8, 10)

@@ -83,7 +83,7 @@ from pubsub_cluster.benchmarks.reproductions.riabov.delivery import (
 )
 from pubsub_cluster.benchmarks.reproductions.riabov.network import BLOCKS, NODES, RECEIVERS
 from pubsub_cluster.benchmarks.workloads.stock import BLOCK_SHARE, MIXTURES
-from pubsub_cluster.tuner.group_forming import METHODS, PASSES_MAX, expected_waste
+from pubsub_cluster.tuner.multicast.clustering import METHODS, PASSES_MAX, expected_waste
 
 AT = 15
 """Percent: the paper's threshold."""

@@ -21,6 +21,7 @@ import numpy as np
 from pubsub_cluster.algorithms.interface import Matches
 from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
+from pubsub_cluster.algorithms.riabov import s_tree_packing as packing
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher, Tree, bounded
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
@@ -35,7 +36,6 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.language.expression import And, Atom, Operator, Or
 from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch
-from pubsub_cluster.tuner import s_tree as packing
 
 SIZES: dict[Scale, tuple[int, ...]] = {
     "small": (1_000, 10_000, 100_000),

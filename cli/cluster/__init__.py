@@ -1,0 +1,4 @@
+"""Commands that run and administer a cluster.
+
+Start with `start`.
+"""

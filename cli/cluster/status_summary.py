@@ -1,0 +1,98 @@
+"""The health verdict and the one-screen summary of ``status``."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any, NamedTuple
+
+from pubsub_cluster.cli.output.render import counted, fields, printable, shorten, size, table, terminal_width
+
+LINES_MAX = 23  # leaves a 24-line terminal one for the prompt
+WORKER_HEADERS = ("worker", "pid", "shard", "state", "events", "restarts")
+FOOTER = "Counters are totals since the start. Details: --all"
+
+
+class Health(NamedTuple):
+    """A verdict (``healthy``, ``degraded`` or ``unhealthy``) and its reasons, the worst first."""
+
+    verdict: str
+    problems: list[str]
+
+
+def health(status: dict[str, Any]) -> Health:
+    """Assess the current state; restarts and refusals in the past do not count against it."""
+    workers, tuner = status["workers"], status["tuner"]
+    failures, warnings = [], []
+    if wrong := status["self_check"]["differences"]:
+        failures.append(f"the self-check found {counted(wrong, 'wrong answer')}: run `pubsub-cluster verify`")
+    if damage := status["durable"]["damage"]:
+        failures.append(f"storage maintenance failed: {damage['condition']}")
+    if unserved := set(range(status["shards"])) - {one["shard"] for one in workers if one["ready"]}:
+        failures.append(f"no worker is ready for {counted(len(unserved), 'shard')}: publishers wait")
+    elif starting := sum(not one["ready"] for one in workers):
+        warnings.append(f"{counted(starting, 'worker is', 'workers are')} not ready")
+    if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):
+        warnings.append("the tuner is restarting: index rebuilds are paused")
+    if tuner.get("last_build_failed"):
+        warnings.append("the last index build failed: see `pubsub-cluster tune show`")
+    if not status["chunks_free"]:
+        warnings.append("no batch buffer is free: publishers get backpressure")
+    return Health("unhealthy" if failures else "degraded" if warnings else "healthy", failures + warnings)
+
+
+def headline(status: dict[str, Any]) -> list[str]:
+    """Return the verdict's line, then one line per problem."""
+    verdict, problems = health(status)
+    workers = status["workers"]
+    ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"
+    first = f"{verdict.upper()}  {ready}, up {timedelta(seconds=int(status['uptime_s']))}"
+    return [first, *(f"  ! {printable(problem)}" for problem in problems)]
+
+
+def summary(status: dict[str, Any]) -> str:
+    """Return at most `LINES_MAX` lines, none wider than the terminal."""
+    lines = [*headline(status), "", *fields(_overview(status)).splitlines(), ""]
+    lines += _worker_lines(status["workers"], LINES_MAX - len(lines) - 1)
+    return "\n".join(shorten(line, terminal_width()) for line in [*lines, FOOTER])
+
+
+def _overview(status: dict[str, Any]) -> dict[str, Any]:
+    count, receivers = status["counters"], status["durable_receivers"]
+    shape = _shape(status) + (f", resizing to {_shape(status['resizing'])}" if status["resizing"] else "")
+    index = f"generation {status['generation']}, {counted(status['delta_rows'], 'delta row')}"
+    matches = counted(count["matches"], "match", "matches")
+    private, shared = (size(sum(status[name].values())) for name in ("memory", "segments"))
+    return {
+        "endpoint": status["endpoint"],
+        "cluster": f"pid {status['pid']}, engine {status['engine']}, {shape}",
+        "subscriptions": f"{status['subscriptions']:,} ({index})",
+        "events": f"{count['events_matched']:,} processed, {count['events_refused']:,} refused, {matches}",
+        "fallback_events": status.get("fallback_events"),
+        "batches": f"{count['batches_answered']:,} answered, {count['batches_refused']:,} refused, "
+        f"{status['batches_open']:,} in flight",
+        "notifications": f"{count['notifications_sent']:,} sent, {count['notifications_dropped']:,} dropped, "
+        f"{counted(status['listeners'], 'listener')}",
+        "durable_receivers": f"{receivers['count']:,} ({receivers['waiting']:,} unacknowledged, "
+        f"{receivers['dropped']:,} dropped)",
+        "restarts": f"workers {count['worker_restarts']:,}, tuner {count['tuner_restarts']:,}",
+        "memory": f"{private} private, {shared} shared",
+    }
+
+
+def _shape(pool: dict[str, Any]) -> str:
+    return f"{counted(pool['shards'], 'shard')} x {counted(pool['replicas'], 'replica')}"
+
+
+def _worker_lines(workers: list[dict[str, Any]], lines_max: int) -> list[str]:
+    """Return a table of as many workers as fit, those in trouble first."""
+    rows_max = lines_max - 3  # two lines of header, one for the remainder
+    if rows_max < 1:
+        return []
+    rows = []
+    for one in sorted(workers, key=lambda one: (one["ready"], -one["restarts"]))[:rows_max]:
+        state = "ready" if one["ready"] else "starting"
+        rows.append(
+            (one["worker"], str(one["pid"] or "-"), one["shard"], state, one["events"], one["restarts"])
+        )
+    hidden = len(workers) - len(rows)
+    return [*table(WORKER_HEADERS, rows).splitlines(), f"  and {hidden} more" if hidden else ""]

@@ -1,0 +1,4 @@
+"""Commands that subscribe, publish and listen.
+
+Start with `publish`.
+"""

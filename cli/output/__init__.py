@@ -1,0 +1,4 @@
+"""Tables, progress and metrics.
+
+Start with `render`.
+"""

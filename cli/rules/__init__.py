@@ -1,0 +1,4 @@
+"""Commands that match and explain rules without a cluster.
+
+Start with `match`.
+"""

@@ -1,0 +1,4 @@
+"""Prepares batches of events for sending.
+
+Start with `encoding`.
+"""

@@ -1,0 +1,4 @@
+"""The connection: sockets, retries, heartbeats and the order of notifications.
+
+Start with `connection`.
+"""

@@ -1,0 +1,4 @@
+"""Stores notifications until their receivers acknowledge them.
+
+Start with `service`.
+"""

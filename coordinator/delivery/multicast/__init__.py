@@ -1,0 +1,4 @@
+"""Sends one message to a group of listeners.
+
+Start with `sender`.
+"""

@@ -1,0 +1,4 @@
+"""Published batches, from acceptance to reply.
+
+Start with `batches`.
+"""

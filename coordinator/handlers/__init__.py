@@ -1,0 +1,4 @@
+"""Request handlers, one module per kind of request.
+
+Start with `publish`.
+"""

@@ -1,0 +1,64 @@
+"""Requests of listeners: listen, unlisten, acknowledge and forget."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from typing import Any
+
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.durable.service import DurableDesk
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.messages import Message, Op
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class ListenHandler:
+    """Registers and removes live listeners, durable receivers and listeners for unmatched events."""
+
+    config: ClusterConfig
+    delivery: DeliveryDesk
+    durable: DurableDesk
+
+    def answer(self, identity: bytes, message: Message, op: Op) -> Reply | None:
+        """Return the reply, or None if it is sent later, once the change is durable."""
+        header, delivery, durable = message.header, self.delivery, self.durable
+        if op is Op.ACKNOWLEDGE:
+            durable.acknowledge(header["number"], header["sequence"])
+            return Reply({})
+        if "unmatched" in header:
+            return self._answer_operator(identity, header, op)
+        owner = self._name(header.get("owner"), "owner")
+        if header.get("durable") is None and op is not Op.FORGET:
+            if op is Op.LISTEN:
+                takes_records = header.get("records") is True
+                return Reply(delivery.listen(identity, owner, time.monotonic(), takes_records))
+            delivery.unlisten(identity, owner)
+            return Reply({})
+        told: dict[str, Any] | None = {}
+        name = self._name(header["durable"], "name of a durable receiver")
+        match op:
+            case Op.LISTEN:
+                told = durable.listen(identity, message.request, owner, name, header.get("window"))
+            case Op.UNLISTEN:
+                durable.unlisten(identity, owner, name)
+            case _:
+                told = durable.forget(identity, message.request, owner, name)
+        return None if told is None else Reply(told)
+
+    def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op) -> Reply:
+        """Let an operator listen for events that match nobody, or no longer."""
+        others = sorted(header.keys() & {"owner", "durable", "window"})
+        if header["unmatched"] is not True or others:
+            raise ProtocolError("`unmatched` is true, and stands alone", seen=others or header["unmatched"])
+        unmatched = self.delivery.unmatched
+        if op is Op.LISTEN:
+            return Reply(unmatched.listen(identity))
+        unmatched.unlisten(identity)
+        return Reply({})
+
+    def _name(self, value: Any, what: str) -> str:
+        return check_name(value, what=what, limits=self.config.limits, error=ProtocolError)

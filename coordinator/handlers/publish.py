@@ -1,0 +1,188 @@
+"""From a request to publish to its reply: what the coordinator does with batches between its sockets.
+
+Large batches are placed as they come, or refused with "busy". Small ones wait in the `Intake` until a worker
+has room and go out in groups: the busier the workers, the larger the groups, and nobody waits for company.
+Reading order: `submit`, `place_waiting`, `done`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import msgspec
+
+from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.events.batches import Answered, BatchDesk, OpenBatch
+from pubsub_cluster.coordinator.events.poison_batches import keep_poison
+from pubsub_cluster.coordinator.events.publish_queue import Intake, Publication
+from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.transport.frontend import Frontend
+from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
+from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyWindow, Waiting, defect
+from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
+from pubsub_cluster.protocol.messages import Buffer, PublishRequest
+
+IN_USE_S = 0.01  # after a publication: a hundred a second are use
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class PublishDesk:
+    """Publish requests, from their arrival to their replies."""
+
+    resources: Resources
+    frontend: Frontend
+    window: ReplyWindow
+    refusals: RefusalLog
+    batches: BatchDesk
+    scheduler: Scheduler
+    registry: Registry
+    retained: RetainedDesk
+    delivery: DeliveryDesk
+    multicast: Multicast
+    carry_out: CarryOut
+    release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
+
+    def __post_init__(self) -> None:
+        self.intake = Intake(self.resources.config.limits.batch_size_bytes_max)
+        self._held: dict[int, tuple[Publication, Reply]] = {}
+        self._accepted_s = -math.inf
+
+    @property
+    def idle(self) -> bool:
+        """True when every accepted publication is answered."""
+        return not self.batches.open and not len(self.intake) and not self._held
+
+    def is_in_use(self, now_s: float) -> bool:
+        """Tell whether there are publications, or were just now: the next is on its way."""
+        return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
+
+    def submit(self, identity: bytes, request: PublishRequest, now_s: float) -> Reply | None:
+        """Take a request; return its reply where that is known already.
+
+        Raises
+        ------
+        ProtocolError, LimitError, BusyError
+            It is refused; nothing is kept.
+        """
+        window = self.window
+        key = self.batches.key(request)
+        known = window.begin(key, identity, request.request)
+        if isinstance(known, Reply):
+            return known
+        if known is Waiting.IN_PROGRESS:
+            return None
+        try:
+            publication = self.batches.read(key, request)
+            if publication.valid_until is not None:
+                self.retained.admit()
+            if publication.small:
+                self.intake.add(publication)
+            else:
+                self.batches.check_turn(key[1])
+                self._place([publication], now_s, key[1])
+        except Exception:
+            window.finish(key, Reply({}), keep=False)  # not in progress any more
+            raise
+        self.resources.count.add("batches_accepted", 1)
+        self._accepted_s = now_s
+        return None
+
+    def place_waiting(self, now_s: float) -> None:
+        """Send out what waits, as far as there is room; a group that cannot be placed is answered so."""
+        while len(self.intake) and self.batches.has_chunk and self.scheduler.has_room:
+            group = self.intake.take()
+            try:
+                self._place(group, now_s)
+            except PubSubError as error:
+                self._answer([(publication, Reply({}, error=error)) for publication in group])
+            except Exception as error:
+                reply = defect("the batch could not be placed", error)
+                self._answer([(publication, reply) for publication in group])
+
+    def _place(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
+        scheduler, version = self.scheduler, self.registry.version
+        catalogue = self.registry.catalogue
+        counts = catalogue.counts()
+        chunk_idx = self.batches.place(group)
+        generation, now_us = scheduler.current, self.batches.time_of(group)
+        moment = (counts, version, now_us)
+        batch_no, instructions = scheduler.batch_accepted(moment, chunk_idx, now_s, len(group) > 1, line)
+        event_count = sum([publication.form.event_count for publication in group])
+        reader = self.resources.catalogue_reader
+        self.batches.open[batch_no] = OpenBatch(
+            group, event_count, generation, version, counts, now_us, chunk_idx, reader
+        )
+        if self.retained.active:
+            self.retained.placed(batch_no, group)
+        self.carry_out(instructions)
+
+    def done(self, batch_no: int) -> None:
+        """Every shard has answered: merge, reply, lend the chunk to the tuner or release it."""
+        batch, answered = self.batches.done(batch_no)
+        count = self.resources.count
+        count.add("events_matched", batch.event_count - len(batch.refused))
+        count.add("matches", batch.match_count)
+        if batch.refused:
+            count.add("events_refused", len(batch.refused))
+            for error in batch.refused.values():
+                self.refusals.add("events", error["code"], error["condition"])
+        self.multicast.flush()
+        delivery = self.delivery
+        if delivery.sent or delivery.dropped:
+            count.set("notifications_sent", delivery.sent)
+            count.set("notifications_dropped", delivery.dropped)
+        self._answer(answered)
+        if self.retained.active:
+            good = [publication for publication, reply in answered if reply.error is None]
+            self.retained.done(batch_no, (batch.version, batch.now_us), good)
+        self.release_chunk(batch)
+
+    def refused(self, batch_no: int, error: PubSubError) -> None:
+        """The batch cannot be answered: keep a poisonous one, tell the publisher."""
+        if isinstance(error, PoisonBatchError):
+            keep_poison(self.resources, self.batches, batch_no)
+        batch = self.batches.close(batch_no)
+        self.retained.closed(batch_no)
+        self.resources.slab.release(batch.chunk_idx)
+        self._answer([(publication, Reply({}, error=error)) for publication in batch.group])
+
+    def divided(self, batch_no: int) -> None:
+        """A group has failed: each of its members goes out again, alone."""
+        batch = self.batches.close(batch_no)
+        self.retained.closed(batch_no)
+        self.resources.slab.release(batch.chunk_idx)
+        self.intake.put_back(batch.group)
+
+    def kept(self, record: int, error: StoreError | None) -> None:
+        """What a publication tells durable receivers is durable, or cannot be: answer it."""
+        if record not in self._held:  # its batch is answered: something went wrong after it was kept
+            return
+        publication, reply = self._held.pop(record)
+        reply = msgspec.structs.replace(reply, waits_for=0) if error is None else Reply({}, error=error)
+        self._answer([(publication, reply)])
+
+    def _answer(self, answered: Answered) -> None:
+        window, count = self.window, self.resources.count
+        answers: list[tuple[bytes, list[Buffer]]] = []
+        refused_count = held_count = 0
+        for publication, reply in answered:
+            if reply.waits_for:
+                self._held[reply.waits_for] = publication, reply
+                held_count += 1
+                continue
+            if reply.error is not None:
+                refused_count += 1
+                self.refusals.add("batches", reply.error.code, reply.error.condition)
+            keep = not isinstance(reply.error, BusyError | StoreError)
+            identity, request = window.finish(publication.key, reply, keep)
+            answers.append((identity, reply.frames(request)))
+        count.add("batches_answered", len(answered) - refused_count - held_count)
+        if refused_count:
+            count.add("batches_refused", refused_count)
+        self.frontend.send_all(answers)

@@ -1,0 +1,47 @@
+"""Another number of workers while the cluster works."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pubsub_cluster.coordinator.config import WORKERS_MAX
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError
+
+
+def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, header: dict[str, Any]) -> None:
+    """Begin a resize; see `coordinator.scheduling.worker_pool` for how it goes on.
+
+    Raises
+    ------
+    ProtocolError, LimitError
+        A number is not one, or there would be too many workers.
+    BusyError
+        Workers of the last resize have not left yet.
+    SegmentError
+        Shared memory is too small; nothing is changed.
+    """
+    shards, replicas = (_number(header, name) for name in ("shards", "replicas"))
+    if shards * replicas > WORKERS_MAX:
+        raise LimitError(
+            "shards times replicas are too many workers",
+            seen=shards * replicas,
+            limit=WORKERS_MAX,
+            limit_name="WORKERS_MAX",
+        )
+    seats = resources.take_seats(scheduler.crew.missing(shards, replicas))
+    try:
+        carry_out(scheduler.resize(shards, replicas, seats))
+    except PubSubError:
+        for worker_idx in seats:
+            resources.give_seat(worker_idx)
+        raise
+
+
+def _number(header: dict[str, Any], name: str) -> int:
+    found = header[name]
+    if type(found) is not int or found < 1:
+        raise ProtocolError(f"`{name}` is not an integer above 0", seen=found)
+    return found

@@ -1,0 +1,75 @@
+"""Extending the schema while the cluster works.
+
+Extensions never change what a stored subscription means or which events were valid, so nothing is built anew:
+the extended schema is made durable, then everyone who reads events or expressions goes on with it. A process
+takes its messages in turn, so a batch that is accepted after the answer is judged by the extended schema
+everywhere.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import orjson
+
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupDesk
+from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, SendWorker
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.transport.backend import Backend
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.language.schema.extensions import RULES, extended
+from pubsub_cluster.tuner import messages as tuner_wire
+from pubsub_cluster.workers import messages as worker_wire
+
+SHOW = "show"
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class SchemaHandler:
+    """Persists a schema extension and passes it to every component that reads events or expressions."""
+
+    config: ClusterConfig
+    store: ChangeStore
+    registry: Registry
+    groups: GroupDesk
+    retained: RetainedDesk
+    backend: Backend
+    scheduler: Scheduler
+    carry_out: CarryOut
+
+    def answer(self, header: dict[str, Any]) -> dict[str, Any]:
+        """Show the schema, or extend it by a rule; return it as it is then.
+
+        Raises
+        ------
+        ProtocolError
+            There is no such action, or a definition is missing or too much.
+        SchemaConflictError, LimitError, CallerError
+            The rule cannot be applied; nothing is changed.
+        StoreError
+            It cannot be kept; nothing is changed.
+        """
+        action = header["action"]
+        if action not in (SHOW, *RULES):
+            raise ProtocolError("there is no such action on a schema", seen=action, limit=[SHOW, *RULES])
+        if ("definition" in header) is (action == SHOW):
+            needs = "takes no" if action == SHOW else "needs a"
+            raise ProtocolError(f"`{action}` {needs} `definition`", seen=sorted(header))
+        if action != SHOW:
+            schema = extended(self.registry.schema, action, header["definition"], self.config.limits)
+            self.store.keep_schema(orjson.dumps(schema.to_json()).decode())
+            self.registry.take_schema(schema)
+            self.groups.take_schema(schema)
+            self.retained.take_schema(schema)
+            changed = schema.to_json()
+            self.backend.send_tuner(tuner_wire.SchemaExtended(changed))
+            message = worker_wire.SchemaExtended(changed)
+            self.carry_out(
+                [SendWorker(idx, message) for idx, one in self.scheduler.workers.items() if one.greeted]
+            )
+        return {"schema": self.registry.schema.to_json()}

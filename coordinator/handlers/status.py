@@ -1,0 +1,113 @@
+"""The replies to `hello` and `status`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from dataclasses import asdict
+from typing import Any
+
+import psutil
+
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.transport.backend import Backend
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerDesk
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.messages import PROTOCOL_VERSION
+from pubsub_cluster.protocol.multipart import REQUESTS_MAX
+from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, parse_name
+
+
+def greeting(resources: Resources, schema: Schema) -> dict[str, Any]:
+    """Return what a client is told when it says hello."""
+    limits = asdict(resources.config.limits)
+    return {
+        "cluster_id": resources.cluster_id,
+        "life": resources.life,
+        "version": PROTOCOL_VERSION,
+        "requests": REQUESTS_MAX,
+        # Outside `limits`, where released clients accept no new key.
+        "values_per_event_max": limits.pop("values_per_event_max"),
+        "limits": limits,
+        "schema": schema.to_json(),
+    }
+
+
+def matching_status(
+    resources: Resources, scheduler: Scheduler, registry: Registry, backend: Backend, tuner: TunerDesk
+) -> dict[str, Any]:
+    """Return the status fields that describe the catalogue, the processes and their memory."""
+    counts = resources.catalogue.counts()
+    base = scheduler.generations[scheduler.current].base_counts
+    worker_counters = resources.worker_counters()
+    workers = [
+        {
+            "worker": worker.worker_idx,
+            "pid": backend.pid(worker.worker_idx),
+            "shard": worker.shard_idx,
+            "replica": worker.replica_idx,
+            "cpu": backend.pinned.get(worker.worker_idx),
+            "ready": worker.ready,
+            "tasks_running": len(worker.running),
+            "restarts": worker.restarts,
+            **worker_counters[worker.worker_idx],
+        }
+        for _, worker in sorted(scheduler.workers.items())
+    ]
+    team, resizing = scheduler.crew.team, scheduler.crew.resizing
+    return {
+        "cluster_id": resources.cluster_id,
+        "pid": resources.owner.pid,
+        "endpoint": resources.client_endpoint,
+        "data_dir": str(resources.data_dir),
+        "engine": resources.config.engine,
+        "shards": team.shards,
+        "replicas": team.replica_count,
+        "resizing": {"shards": resizing[0], "replicas": resizing[1]} if resizing else None,
+        "leaving": len(scheduler.crew.leaving),
+        "version": registry.version,
+        "generation": scheduler.current,
+        "subscriptions": registry.live_count,
+        "rows": counts.rows,
+        "delta_rows": counts.rows - (base[0] if base else 0),
+        "chunks_free": resources.slab.free_count,
+        "counters": resources.own_counters(),
+        "fallback_events": resources.counters.totals()["fallback_events"],
+        "workers": workers,
+        "tuner": {
+            "pid": backend.pid(None),
+            "ready": tuner.ready,
+            "restarts": tuner.restarts,
+            "last_build_failed": bool(tuner.history) and "error" in tuner.history[-1],
+            "building": tuner.building.generation if tuner.building else None,
+            "sampled_events": tuner.policy.sample_count,
+        },
+        "memory": _memory_bytes({"coordinator": resources.owner.pid, **backend.pids()}),
+        "segments": _segment_sizes(resources),
+    }
+
+
+def _memory_bytes(pids: dict[str, int]) -> dict[str, int]:
+    """Return what each process has in memory that is its own: neither segments nor files."""
+    found: dict[str, int] = {}
+    for name, pid in pids.items():
+        with contextlib.suppress(psutil.Error):  # it has just ended
+            memory = psutil.Process(pid).memory_info()
+            found[name] = memory.rss - memory.shared
+    return found
+
+
+def _segment_sizes(resources: Resources) -> dict[str, int]:
+    sizes: dict[str, int] = {}
+    for name in list_segments(resources.cluster_id):
+        parts = parse_name(name)
+        if parts is None:
+            continue
+        try:
+            with open(f"{SHM_DIRECTORY}/{name}", "rb") as file:
+                sizes[f"{parts.kind}-{parts.generation}"] = os.fstat(file.fileno()).st_blocks * 512
+        except FileNotFoundError:
+            continue
+    return sizes

@@ -1,0 +1,74 @@
+"""Requests to change the catalogue and their answers: each is carried out once, however often it is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.request_origins import Recalled
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeDesk
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.transport.frontend import Frontend
+from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
+from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyWindow, Waiting, change_reply
+from pubsub_cluster.protocol.messages import RETAINED_TOLD, Message, Op
+
+NOT_KEPT = ("store_failed", "cluster_error")  # such an answer may differ next time
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class ChangeAnswers:
+    """Deduplicates change requests, passes them to its `ChangeDesk` and sends the replies."""
+
+    resources: Resources
+    frontend: Frontend
+    window: ReplyWindow
+    refusals: RefusalLog
+    registry: Registry
+    store: ChangeStore
+    retained: RetainedDesk
+    is_publishing: Callable[[float], bool]  # changes are throttled while it returns True
+
+    def __post_init__(self) -> None:
+        recalled = Recalled(self.store, self.registry.answer_of)
+        self.desk = ChangeDesk(
+            self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
+        )
+
+    def submit(self, identity: bytes, message: Message, op: Op) -> Reply | None:
+        """Take a request; return its answer where it is known already.
+
+        Raises
+        ------
+        ProtocolError, LimitError, BusyError
+            As `ChangeDesk.submit`.
+        """
+        key: Key = ("change", op, message.request)
+        known = self.window.begin(key, identity, message.request)
+        if isinstance(known, Reply):
+            return known
+        if known is Waiting.IN_PROGRESS:
+            return None
+        try:
+            items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
+            self.desk.submit(identity, key, op, items, message.header.get("retained", RETAINED_TOLD))
+        except Exception:
+            self.window.finish(key, Reply({}), keep=False)  # not in progress any more
+            raise
+        return None
+
+    def answer(self, key: Key, fields: dict[str, Any]) -> None:
+        """Send the answer of a finished request."""
+        # Once an item took effect the answer stays: sent again, the request must not be carried out twice.
+        kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
+        reply = change_reply(**fields)
+        identity, request = self.window.finish(key, reply, keep=kept or not fields["results"])
+        errors = [result["error"] for result in fields["results"] if not result["ok"]]
+        for error in errors:
+            self.refusals.add("changes", error["code"], error["condition"])
+        self.resources.count.add("changes_applied", len(fields["results"]) - len(errors))
+        self.frontend.send(identity, reply.frames(request))

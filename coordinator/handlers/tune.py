@@ -1,0 +1,84 @@
+"""The actions of ``pubsub-cluster tune``."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.maintenance.jobs import KeeperDesk
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
+from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
+from pubsub_cluster.coordinator.tuning.settings import Knobs
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerDesk
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.protocol.messages import TUNE_ACTIONS
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class TuneHandler:
+    """Reports the tuner's state and changes its settings."""
+
+    config: ClusterConfig
+    scheduler: Scheduler
+    tuner: TunerDesk
+    knobs: Knobs
+    keeper: KeeperDesk
+    layouts: LayoutReports
+    multicast: Multicast
+
+    def answer(self, header: dict[str, Any], request: str) -> dict[str, Any]:
+        """Carry out ``pubsub-cluster tune ACTION``; return what it prints, or the job that it is."""
+        if header["action"] not in ("show", "set"):
+            needs_layout_engine(self.config, "is not tuned")
+        match header["action"]:
+            case "show":
+                return self._tuning()
+            case "now":
+                self.tuner.policy.asked = True
+                return {"asked": True, "generation": self.scheduler.current}
+            case "set":
+                self.knobs.set(header.get("name"), header.get("value"))
+            case "freeze" | "thaw" as action:
+                self.knobs.freeze(action == "freeze")
+            case "import_statistics":
+                return {"job": self.keeper.submit("statistics", request, header.get("path")).number}
+            case "clear_statistics":
+                self.knobs.take_statistics(None)
+            case action:
+                raise ProtocolError("no such action of the tuner", seen=action, limit=list(TUNE_ACTIONS))
+        return {"settings": self.knobs.told()}
+
+    def _tuning(self) -> dict[str, Any]:
+        scheduler, policy = self.scheduler, self.tuner.policy
+        current = scheduler.generations[scheduler.current]
+        shard_cost: dict[int, int] = {}
+        for shard_idx in current.shard_of_partition(scheduler.crew.team.shards):
+            shard_cost[shard_idx] = shard_cost.get(shard_idx, 0) + 1
+        return {
+            "generation": scheduler.current,
+            "pending": scheduler.pending,
+            "in_use": {str(number): found.bound_batches for number, found in scheduler.generations.items()},
+            "base_rows": policy.base_rows,
+            "delta_rows": policy.rows - policy.base_rows,
+            "kernel_us_per_task": round(policy.base_us, 1),
+            "delta_us_per_task": round(policy.delta_us, 1),
+            "sampled_events": policy.sample_count,
+            "settings": self.knobs.told(),
+            "statistics": self.knobs.statistics(),
+            "constants": self.tuner.constants,
+            "delivery": _delivery(self.multicast),
+            "partitions_per_shard": {str(shard): count for shard, count in sorted(shard_cost.items())},
+            "layout": self.layouts.priced(self.tuner.summary),
+            "history": self.tuner.history,
+        }
+
+
+def _delivery(multicast: Multicast) -> dict[str, Any]:
+    """Return what the ways of delivery cost, and the share of a large group from which a record pays."""
+    costs = multicast.rule.costs
+    share = costs.wasted_ns / (costs.unicast_ns + costs.wasted_ns)
+    threshold = share if multicast.rule.threshold is None else multicast.rule.threshold
+    return {**costs._asdict(), "measured": multicast.costs_measured, "threshold": round(threshold, 4)}

@@ -1,0 +1,4 @@
+"""Background storage jobs: snapshots, backups, restores and imports.
+
+Start with `jobs`.
+"""

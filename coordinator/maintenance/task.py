@@ -1,0 +1,57 @@
+"""The message that describes a job to the storage maintenance process."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
+
+
+class KeeperTask(msgspec.Struct, frozen=True):
+    """What the keeper is to do, and the moment at which it is asked.
+
+    Attributes
+    ----------
+    kind : str
+        ``snapshot``, ``check``, ``backup``, ``restore``, ``statistics``; ``verify`` is for
+        `pubsub_cluster.verification`.
+    data_dir, path : str
+        `path`: of the file of a backup, or of statistics.
+    lineage, schema : str
+        Of the change table.
+    version : int
+        The last change in force.
+    next_handle : int
+    catalogue, counts
+        The catalogue's segment, and what it holds.
+    layout : str or None
+        Segment of the generation in force; `base_counts` says what it covers, `generation` its number.
+    sample : int
+        Subscriptions that `verify` compares one by one.
+    given_schema : str or None
+        The schema that the cluster was started with; None: whatever is stored.
+    """
+
+    kind: str
+    data_dir: str
+    lineage: str
+    schema: str
+    version: int
+    next_handle: int
+    catalogue: str
+    counts: tuple[int, ...]
+    limits: dict[str, int]
+    path: str = ""
+    layout: str | None = None
+    base_counts: tuple[int, ...] = ()
+    generation: int = 0
+    sample: int = 0
+    given_schema: str | None = None
+    clock_us: int = 0
+
+    @property
+    def store_path(self) -> Path:
+        """The change table."""
+        return Path(self.data_dir) / STORE_FILE

@@ -1,0 +1,4 @@
+"""The data directory: change log, snapshots, schema and settings.
+
+Start with `change_log`.
+"""

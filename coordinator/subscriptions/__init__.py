@@ -1,0 +1,4 @@
+"""Validates, commits and applies changes to the catalogue.
+
+Start with `registry`, then `change_queue`.
+"""

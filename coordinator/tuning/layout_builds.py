@@ -1,0 +1,177 @@
+"""New generations and epochs: when the tuner is asked for one, and what becomes of what it says."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
+from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupDesk, Situation
+from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.events.batches import OpenBatch
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.transport.backend import Backend
+from pubsub_cluster.coordinator.tuning.catalogue_compaction import EpochDesk
+from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
+from pubsub_cluster.coordinator.tuning.settings import Knobs
+from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerDesk
+from pubsub_cluster.language.errors import error_from_dict
+from pubsub_cluster.system.fault_points import fault_point
+from pubsub_cluster.system.log_setup import event
+from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.tuner import messages as wire
+
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class BuildingDesk:
+    """Sends the tuner samples and build requests, and installs the layouts that it builds."""
+
+    resources: Resources
+    backend: Backend
+    scheduler: Scheduler
+    registry: Registry
+    tuner: TunerDesk
+    knobs: Knobs
+    self_check: SelfCheck
+    groups: GroupDesk
+    multicast: Multicast
+    carry_out: CarryOut
+    is_publishing: Callable[[float], bool]  # catalogue compaction is throttled while it returns True
+
+    def __post_init__(self) -> None:
+        self._removed_seen = 0
+        self.epochs = EpochDesk(self.registry, self.scheduler, self._moved, self._failed, self.is_publishing)
+
+    def sample_or_release(self, batch: OpenBatch) -> None:
+        """Lend a matched batch's chunk to the tuner if it needs a sample; otherwise free the chunk."""
+        now_s = time.monotonic()
+        if self.tuner.wants_sample(batch.event_count, now_s):
+            check = self.self_check.pick(batch, now_s)
+            self.backend.send_tuner(self.tuner.lend(batch.chunk_idx, now_s, check))
+        else:
+            self.resources.slab.release(batch.chunk_idx)
+
+    def told(self, message: wire.FromTuner, now_s: float) -> None:
+        """Take a message of the tuner."""
+        tuner = self.tuner
+        match message:
+            case wire.TunerHello():
+                setup = self.resources.tuner_setup(self.registry.schema)
+                self.backend.send_tuner(setup)
+            case wire.TunerReady():
+                tuner.ready = True
+                self.knobs.tell_tuner()
+            case wire.Measured(constants):
+                tuner.constants = constants
+            case wire.SampleTaken():
+                self.self_check.told(message)
+                chunk_idx = tuner.taken_back(message)
+                if chunk_idx is not None:
+                    self.resources.slab.release(chunk_idx)
+            case wire.Built():
+                tuner.built(message, now_s)
+                self.knobs.layout_built()
+                self._built(message)
+            case wire.BuildFailed():
+                self._failed(message)
+            case wire.DeliveryMeasured(costs):
+                self._measured(costs)
+            case wire.GroupsFormed():
+                self.groups.formed(message, now_s)
+            case wire.GroupsFailed():
+                self.groups.failed(message, now_s)
+            case wire.TunerHeartbeat():
+                pass
+
+    def adopt(self, built: wire.Built, now_s: float) -> None:
+        """Install a prebuilt layout as if the tuner had built it."""
+        self.tuner.building = Build(built.generation, "layout folder", now_s)
+        self.tuner.next_generation = built.generation + 1
+        self.told(built, now_s)
+
+    def fold(self, clock_us: int, now_s: float) -> None:
+        """Ask for a generation if one is due."""
+        if self.epochs.busy:  # one after the other
+            return
+        if self.resources.config.engine != LAYOUT_ENGINE:  # it has no generations
+            return
+        moment = (self.registry.version, clock_us)
+        pending = self.scheduler.pending is not None
+        request = self.tuner.fold(self.registry.catalogue, *moment, pending, now_s)
+        if request is not None:
+            self.backend.send_tuner(request)
+
+    def form_groups(self, now_s: float) -> None:
+        """Ask for groups of listeners if they are due, and offer those that are there."""
+        tuner = self.tuner
+        if tuner.ready and tuner.building is None and not self.epochs.busy:
+            registry, layout = self.registry, self.scheduler.current
+            situation = Situation(registry.catalogue, registry.version, layout, tuner.policy.sample_count)
+            request = self.groups.wanted(situation, now_s)
+            if request is not None:
+                self.backend.send_tuner(request)
+        tuner.grouping_since_s = self.groups.asked_at_s
+        self.multicast.invite(self.groups.offer(now_s), now_s)
+
+    def _measured(self, costs: dict[str, float]) -> None:
+        """Take over what deliveries cost, unless that could not be measured."""
+        multicast = self.multicast
+        multicast.costs_measured = bool(costs)
+        if costs:
+            multicast.rule = multicast.rule._replace(costs=DeliveryCosts(**costs))
+
+    def published(self, generation: int) -> None:
+        """A generation is in force."""
+        self.resources.count.add("generations", 1)
+        base_rows = self.scheduler.generations[generation].base_counts[0]
+        self.registry.base_rows = base_rows
+        self.tuner.policy.published(base_rows, time.monotonic())
+        extra = event("swapped", generation=generation, rows=base_rows)
+        log.info("swapped to index generation %d: rows=%d", generation, base_rows, extra=extra)
+        give_back_memory()
+
+    def refused(self, generation: int, error: dict[str, Any], now_s: float) -> list[Instruction]:
+        """A worker cannot map a generation; give one up that comes with an epoch."""
+        if generation != self.scheduler.pending:
+            return []
+        if self.scheduler.is_held:
+            return self.epochs.refused(error_from_dict(error))
+        self.tuner.refused(generation, error, now_s)
+        return []
+
+    def unlinked(self, segment: str) -> None:
+        """Nobody asks for a segment any more; the tuner may have it."""
+        self.backend.send_tuner(wire.DropSegment(segment))
+
+    def catalogue_changed(self) -> None:
+        """Changes are in force."""
+        registry = self.registry
+        newly, self._removed_seen = registry.removed_in_base - self._removed_seen, registry.removed_in_base
+        rows = registry.catalogue.counts().rows
+        self.tuner.policy.changed(rows, time.monotonic(), newly, registry.dead_count)
+
+    @fault_point("epoch.built")
+    def _built(self, message: wire.Built) -> None:
+        built = (message.generation, message.segment, message.counts, message.version)
+        scheduler, catalogue = self.scheduler, message.catalogue_segment
+        self.carry_out(scheduler.layout_built(*built, message.partition_cost, catalogue))
+        if catalogue:
+            self.carry_out(self.epochs.begin(message))
+
+    def _failed(self, message: wire.BuildFailed) -> None:
+        log.error("generation %d failed: %s", message.generation, message.error)
+        self.tuner.failed(message, time.monotonic())
+
+    def _moved(self) -> None:
+        self.resources.take_catalogue(self.registry.catalogue)
+        self.tuner.moved()
+        self.catalogue_changed()

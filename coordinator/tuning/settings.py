@@ -1,0 +1,199 @@
+"""What an operator may set while the cluster works: the tuner's thresholds, and how often it acts."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.coordinator.config import ClusterConfig, check_bounds
+from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT, GroupDesk
+from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.storage.settings_file import Settings, read_settings, write_settings
+from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistics, remove_statistics
+from pubsub_cluster.coordinator.transport.backend import Backend
+from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerDesk
+from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
+from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.tuner.messages import FrozenTable, Thresholds, Tune
+
+THRESHOLDS = ("bm_max", "b_min", "rp_min")
+MULTICAST_MOST = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
+MOST = {**MULTICAST_MOST, "tree": 1.0}  # `tree` is accepted for compatibility and has no effect
+NAMES = (*THRESHOLDS, "retune_interval_s", "self_check_rows", *MOST)
+WHOLE = ("self_check_rows", "multicast_groups", "tree")
+log = logging.getLogger(__name__)
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class Knobs:
+    """Run-time settings, persisted in the data directory until reset; `config` has the defaults."""
+
+    config: ClusterConfig
+    backend: Backend
+    tuner: TunerDesk
+    self_check: SelfCheck
+    multicast: Multicast
+    groups: GroupDesk
+    data_dir: Path
+
+    def __post_init__(self) -> None:
+        self._settings = self._recovered()
+        self._apply()
+
+    def _recovered(self) -> Settings:
+        """Return what was kept, without what may not be any more."""
+        kept = read_settings(self.data_dir)
+        try:
+            for name, value in kept.values.items():
+                _checked(name, value)
+            _thresholds(kept)
+        except PubSubError as error:
+            log.warning("the start goes on without the settings of `tune set`: %s", error)
+            return msgspec.structs.replace(kept, values={})
+        return kept
+
+    def set(self, name: Any, value: Any) -> None:
+        """Set one of `NAMES`; None: back to its default, which for thresholds follows from measured costs.
+
+        Raises
+        ------
+        ProtocolError, LimitError, StoreError
+            There is none of that name, it cannot have this value, or that cannot be kept; nothing is changed.
+        """
+        if value is None and name in NAMES:
+            values = {known: kept for known, kept in self._settings.values.items() if known != name}
+        else:
+            values = {**self._settings.values, name: _checked(name, value)}
+        self._take(msgspec.structs.replace(self._settings, values=values))
+
+    def freeze(self, is_frozen: bool) -> None:
+        """Have the tuner keep the tables of the last layout, or follow events and subscriptions again.
+
+        Before there is a layout of subscriptions, the first one's tables are those that are kept.
+
+        Raises
+        ------
+        StoreError
+            It cannot be kept; nothing is changed.
+        """
+        if is_frozen != self._settings.is_frozen:
+            tables = self._layout_tables() if is_frozen else None
+            self._take(msgspec.structs.replace(self._settings, is_frozen=is_frozen, tables=tables))
+
+    def layout_built(self) -> None:
+        """Freeze the tables of a layout that has just been built where there were none to freeze before."""
+        if not self._settings.is_frozen or self._settings.tables is not None:
+            return
+        tables = self._layout_tables()
+        if tables is not None:
+            try:
+                self._take(msgspec.structs.replace(self._settings, tables=tables))
+            except StoreError as error:  # nobody asks just now, and the next generation is another occasion
+                log.warning("tables are not frozen yet: %s", error)
+
+    def take_statistics(self, facts: dict[str, Any] | None) -> None:
+        """Have tables chosen by statistics whose copy is in the data directory; None: by a sample again.
+
+        A generation is built with them as soon as can be.
+
+        Raises
+        ------
+        StoreError
+            It cannot be kept; nothing is changed.
+        """
+        statistics = None if facts is None else msgspec.convert(facts, ImportedStatistics)
+        if statistics == self._settings.statistics:
+            return
+        self._take(msgspec.structs.replace(self._settings, statistics=statistics))
+        remove_statistics(self.data_dir, statistics.file if statistics else None)
+        self.tuner.policy.asked = True
+
+    def statistics(self) -> dict[str, Any] | None:
+        """Return the facts about imported statistics; None without any."""
+        kept = self._settings.statistics
+        return None if kept is None else dict(msgspec.to_builtins(kept))
+
+    def _layout_tables(self) -> tuple[FrozenTable, ...] | None:
+        summary = self.tuner.summary
+        if not summary.get("subscriptions"):
+            return None
+        return tuple(
+            FrozenTable(tuple(found["attributes"]), tuple(found["slices"])) for found in summary["tables"]
+        )
+
+    def _take(self, settings: Settings) -> None:
+        _thresholds(settings)
+        write_settings(self.data_dir, settings)
+        self._settings = settings
+        self._apply()
+        self.tell_tuner()
+
+    def _apply(self) -> None:
+        self.tuner.policy.retune_interval_s = float(self._value("retune_interval_s"))
+        self.tuner.policy.samples_count = self._settings.statistics is None
+        self.self_check.row_count = int(self._value("self_check_rows"))
+        multicast, values = self.multicast, self._settings.values
+        multicast.rule = multicast.rule._replace(threshold=values.get("multicast_threshold"))
+        self.groups.group_count = int(values.get("multicast_groups", GROUPS_DEFAULT))
+
+    def _value(self, name: str) -> float:
+        default: float = getattr(self.config, name)
+        return self._settings.values.get(name, default)
+
+    def tell_tuner(self) -> None:
+        """Say what was set; to each tuner process when it is ready, too."""
+        kept = self._settings.statistics
+        path = None if kept is None else str(self.data_dir / kept.file)
+        tables = self._settings.tables
+        self.backend.send_tuner(Tune(_thresholds(self._settings), tables, path))
+
+    def told(self) -> dict[str, Any]:
+        """Return everything that may be set, as it is, and what of it was set (the rest has its default).
+
+        ``auto``: it follows from measured costs.
+        """
+        thresholds = asdict(_thresholds(self._settings))
+        thresholds["multicast_threshold"] = self.multicast.rule.threshold
+        thresholds["tree"] = self._settings.values.get("tree")
+        return {
+            **{name: "auto" if value is None else value for name, value in thresholds.items()},
+            "retune_interval_s": self.tuner.policy.retune_interval_s,
+            "self_check_rows": self.self_check.row_count,
+            "multicast_groups": self.groups.group_count,
+            "frozen": self._settings.is_frozen,
+            "set": sorted(self._settings.values),
+        }
+
+
+def _thresholds(settings: Settings) -> Thresholds:
+    return Thresholds(**{name: settings.values[name] for name in THRESHOLDS if name in settings.values})
+
+
+def _checked(name: Any, value: Any) -> float:
+    """Return a value that something of that name can have; else raise `ProtocolError` or `LimitError`."""
+    if name not in NAMES:
+        raise ProtocolError("there is nothing of that name to set", seen=name, limit=list(NAMES))
+    number = _number(name, value)
+    if name in THRESHOLDS:
+        return number
+    if name in WHOLE and number != int(number):
+        raise ProtocolError(f"`{name}` is not a whole number", seen=value)
+    if name not in MOST:
+        check_bounds(name, number, LimitError)
+    elif not 0 <= number <= MOST[name]:
+        limit = f"0 to {MOST[name]:g}"
+        raise LimitError(f"the setting `{name}` is out of range", seen=value, limit=limit)
+    return number
+
+
+def _number(name: str, value: Any) -> float:
+    if type(value) not in (int, float):
+        raise ProtocolError(f"`{name}` is not a number", seen=value, remedy="Give a number, or its default.")
+    if not -INT64_MAX < value < INT64_MAX:
+        raise LimitError(f"the setting `{name}` is out of range", seen=value, limit="64 bits")
+    return float(value)

@@ -1,0 +1,4 @@
+"""Compiles expressions to normal forms over canonical predicates.
+
+Start with `normalise`.
+"""

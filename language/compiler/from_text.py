@@ -1,0 +1,189 @@
+"""From the text form to the normal form without tokens: the fast path for loading many rules.
+
+One regular expression cuts a text into predicates and the connectives between them::
+
+    level = "warn" AND NOT (region IN ("a", "b") OR load > 3)
+    --------------          --------------------    --------      three spellings
+
+The connectives alone are the text's *shape*. The parser reads each shape and each attribute name once, so
+precedence, nesting limits and the rules for names are defined only there. This module raises no error: for a
+wrong text or a rare construct (intervals, ANY ATTRIBUTE, comparisons of two attributes) it returns None, and
+the caller uses `pubsub_cluster.language.syntax.text_form.parse_text`.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache, partial
+from typing import Final, NamedTuple, cast
+
+from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
+from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
+from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.text_lexer import BARE_NAME, NUMBER, WORD_END, number_of, unquoted
+from pubsub_cluster.language.syntax.wellformed import WITH_LIST, WITH_TEXT, check_atom
+
+SHAPES_MAX = 512
+NAMES_MAX = 4_096
+LITERALS_MAX = 16_384
+KEY_SIZE_MAX = 256
+"""Characters of a shape, name or predicate that is cached."""
+
+
+def _keyword(*words: str) -> str:
+    return rf"(?ai:{'|'.join(words)}){WORD_END}"
+
+
+def _in_quotes(quote: str) -> str:
+    return rf"{quote}[^{quote}\\]*(?:\\.[^{quote}\\]*)*{quote}"
+
+
+_NAME: Final = rf"(?:{BARE_NAME.pattern}){WORD_END}|{_in_quotes('`')}"
+_VALUE: Final = "(?:{})".format("|".join([*map(_in_quotes, "\"'"), NUMBER, _keyword("true", "false")]))
+_EXISTS: Final = _keyword("exists", r"not\s+exists")
+_IN: Final = _keyword("in", r"not\s+in")
+_IGNORE_CASE: Final = _keyword(r"ignore\s+case")
+_PREDICATE: Final = rf"""
+    (?P<leading>{_EXISTS})\s*(?P<existing>{_NAME})
+  | (?P<name>{_NAME})\s*(?:
+        (?: (?P<test><=|>=|!=|<>|[=<>]|{_keyword(*sorted(WITH_TEXT))})\s*(?P<value>{_VALUE})
+          | (?P<member>{_IN})\s*\(\s*(?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\s*\)
+        )(?P<folded>\s*{_IGNORE_CASE})?
+      | {_keyword("between")}\s*(?P<lo>{_VALUE})\s*{_keyword("and")}\s*(?P<hi>{_VALUE})
+      | (?P<trailing>{_EXISTS})
+    )"""
+_UNGROUPED: Final = re.sub(r"\?P<\w+>", "?:", _PREDICATE)
+_CONNECTIVES: Final = rf"(?:[\s()]|{_keyword('and', 'or')}|{_keyword('not')}(?!\s+{_keyword('exists')}))*"
+
+# The last alternative takes all that is left, so no character is skipped and a wrong text is scanned once.
+_pieces: Final = re.compile(rf"({_CONNECTIVES})({_UNGROUPED})|(.+)", re.VERBOSE | re.DOTALL).findall
+_parts: Final = re.compile(_PREDICATE, re.VERBOSE | re.DOTALL).fullmatch
+_values: Final = re.compile(_VALUE, re.DOTALL).findall
+_OPERATORS: Final = {operator.value: operator for operator in Operator} | {"<>": Operator.NE}
+
+
+class Shape(NamedTuple):
+    """The connectives of a text; the value of each atom in `tree` is the index of a predicate."""
+
+    tree: Expression
+    is_conjunction: bool
+
+
+class TextCompiler:
+    """Compiles text expressions under one schema and its limits.
+
+    Parameters
+    ----------
+    schema : Schema
+    limits : Limits
+    """
+
+    def __init__(self, schema: Schema, limits: Limits) -> None:
+        self._schema = schema
+        self._limits = limits
+        self._shape = lru_cache(SHAPES_MAX)(partial(_shape, limits))
+        self._name = lru_cache(NAMES_MAX)(partial(_name, schema, limits))
+        self._literals: dict[str, Literal] = {}
+
+    def cut(self, text: str) -> tuple[Shape, tuple[str, ...]] | None:
+        """Return the shape of a text and the spellings of its predicates; None: use the parser."""
+        # Every node takes a character at least, so a text of this size cannot have too many.
+        if not 0 < len(text) <= self._limits.nodes_per_subscription_max:
+            return None
+        connectives, spellings, rests = zip(*_pieces(text), strict=True)
+        rest = rests[-1]
+        if rest:
+            if rest.replace(")", "").strip():
+                return None
+            connectives, spellings = connectives[:-1], spellings[:-1]
+        template = "{}".join((*connectives, rest))
+        shape = self._shape(template) if len(template) <= KEY_SIZE_MAX else None
+        return None if shape is None else (shape, spellings)
+
+    def literal(self, spelling: str) -> Literal | None:
+        """Return the meaning of one predicate; None if it is wrong, unusual or can never hold."""
+        try:
+            atom = self._atom(spelling)
+            if atom is None:
+                return None
+            check_atom(atom, self._limits)
+            return canonical_literal(atom, self._schema)
+        except PubSubError:
+            return None
+
+    def normal_form(self, text: str) -> NormalForm | None:
+        """Return ``normalise(parse_text(text))``; None: use the parser."""
+        found = self.cut(text)
+        if found is None:
+            return None
+        shape, spellings = found
+        predicates = Predicates(self._schema, self._limits)
+        numbers, codes = predicates.found, []
+        for spelling in spellings:
+            literal = self._literals.get(spelling) or self._new_literal(spelling)
+            if literal is None:
+                return None
+            codes.append(2 * numbers.setdefault(literal.predicate, len(numbers)) + literal.negated)
+        return predicates.normal_form(_node(shape.tree, codes, False))
+
+    def _new_literal(self, spelling: str) -> Literal | None:
+        literal = self.literal(spelling)
+        if literal is not None and len(spelling) <= KEY_SIZE_MAX:
+            if len(self._literals) >= LITERALS_MAX:
+                self._literals.clear()
+            self._literals[spelling] = literal
+        return literal
+
+    def _atom(self, spelling: str) -> Atom | None:
+        parts = _parts(spelling)
+        if parts is None:
+            return None
+        leading, existing, name, test, value, member, values, folded, lo, hi, trailing = parts.groups()
+        name = name or existing
+        if len(name) > KEY_SIZE_MAX:
+            return None
+        attribute = self._name(name)
+        if lo:
+            return Atom(attribute, Operator.BETWEEN, lo=_constant(lo), hi=_constant(hi))
+        operator = _OPERATORS[" ".join((test or member or leading or trailing).lower().split())]
+        if operator in WITH_LIST:
+            return Atom(attribute, operator, tuple(map(_constant, _values(values))), ignore_case=bool(folded))
+        return Atom(attribute, operator, _constant(value) if value else None, ignore_case=bool(folded))
+
+
+def _shape(limits: Limits, template: str) -> Shape | None:
+    text = template.format(*[f" x = {index} " for index in range(template.count("{}"))])
+    try:
+        tree = parse_text(text, limits=limits)
+    except PubSubError:
+        return None
+    return Shape(tree, _is_conjunction(tree))
+
+
+def _is_conjunction(tree: Expression) -> bool:
+    return type(tree) is Atom or (type(tree) is And and all(map(_is_conjunction, tree.children)))
+
+
+def _name(schema: Schema, limits: Limits, lexeme: str) -> str | None:
+    return cast(Atom, parse_text(f"EXISTS {lexeme}", schema, limits)).attribute
+
+
+def _constant(lexeme: str) -> Constant:
+    first = lexeme[0]
+    if first in "\"'":
+        return unquoted(lexeme, lexeme, 0)
+    return first in "tT" if first.isalpha() else number_of(lexeme, lexeme, 0)
+
+
+def _node(tree: Expression, codes: list[int], negated: bool) -> Node:
+    if isinstance(tree, Atom):
+        return codes[cast(int, tree.value)] ^ negated
+    if isinstance(tree, Not):
+        return _node(tree.child, codes, not negated)
+    children = [_node(child, codes, negated) for child in tree.children]
+    return joined(isinstance(tree, And) is not negated, children)

@@ -1,0 +1,4 @@
+"""Slow, plain evaluators: the oracle for tests, and explanations.
+
+Start with `naive`.
+"""

@@ -1,0 +1,4 @@
+"""Computes multicast groups on Spark.
+
+Start with `job`.
+"""

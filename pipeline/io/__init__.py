@@ -1,0 +1,4 @@
+"""Reads and writes the pipeline's files.
+
+Start with `parquet_files`.
+"""

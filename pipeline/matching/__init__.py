@@ -1,0 +1,4 @@
+"""What an executor does to match a table.
+
+Start with `task`, then `engine`.
+"""

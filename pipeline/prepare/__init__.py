@@ -1,0 +1,4 @@
+"""Turns raw tables into validated events and subscriptions.
+
+Start with `events`.
+"""

@@ -1,0 +1,4 @@
+"""Finds Java and starts a Spark session.
+
+Start with `session`.
+"""

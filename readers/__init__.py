@@ -1,0 +1,4 @@
+"""Reads events from files, archives and pipes.
+
+Start with `log_files`.
+"""

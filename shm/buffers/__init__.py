@@ -1,0 +1,4 @@
+"""Shared buffers for batches, results and counters.
+
+Start with `slab`.
+"""

@@ -1,0 +1,166 @@
+"""Canonical predicates as numbers in columns, and back.
+
+A predicate that comes back is equal to the one that went in (an integral number comes back as int).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
+
+from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.values import number_key, number_of_key
+from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+
+TEXT_OPERATOR_NAMES: tuple[str, ...] = (
+    "",
+    "=",
+    "!=",
+    "in",
+    "not in",
+    "prefix",
+    "suffix",
+    "contains",
+    "like",
+    "matches",
+    "in_network",
+    "<",
+    "<=",
+    ">",
+    ">=",
+)
+"""`Predicate.text_operator` by its number in the column ``predicate_operator``."""
+
+FLAG_LO_OPEN = 1
+FLAG_HI_OPEN = 2
+FLAG_IGNORE_CASE = 4
+FLAG_HAS_LO = 8
+FLAG_HAS_HI = 16
+
+Record: TypeAlias = tuple[int | float, ...]
+PREDICATE_COLUMNS = tuple(name for name in CatalogueColumns._fields if name.startswith("predicate_"))
+CONSTANT_COLUMNS = ("constant_kind", "constant_whole", "constant_part", "constant_size")
+_OPERATOR_NUMBER = {name: number for number, name in enumerate(TEXT_OPERATOR_NAMES)}
+_NO_END = (0, 0.0)
+
+
+class Heap:
+    """Bytes to be appended to the heap; `end` is where the next ones go."""
+
+    def __init__(self, end: int) -> None:
+        self.end = end
+        self.pieces: list[bytes] = []
+
+    def add(self, text: bytes) -> int:
+        """Append `text`; return where it starts."""
+        start = self.end
+        self.pieces.append(text)
+        self.end = start + len(text)
+        return start
+
+
+def encode_predicates(
+    predicates: Sequence[Predicate], number_of: Callable[[str], int], constant_count: int, heap: Heap
+) -> tuple[list[Record], list[Record]]:
+    """Return new predicates and their constants as records of `PREDICATE_COLUMNS` and `CONSTANT_COLUMNS`.
+
+    Parameters
+    ----------
+    predicates : sequence of Predicate
+    number_of : callable
+        Gives an attribute's number by its name.
+    constant_count : int
+        Constants that are in the catalogue already.
+    heap : Heap
+        Takes the bytes of texts.
+    """
+    records: list[Record] = []
+    constants: list[Record] = []
+
+    def add_constant(kind: ValueKind, constant: CanonicalConstant) -> None:
+        if isinstance(constant, bytes):
+            constants.append((int(kind), heap.add(constant), 0.0, len(constant)))
+        else:
+            constants.append((int(kind), *number_key(constant), 0))
+
+    def end_key(end: CanonicalConstant | None) -> tuple[int, float]:
+        if end is None:
+            return _NO_END
+        if isinstance(end, bytes):
+            add_constant(ValueKind.TEXT, end)
+            return constant_count + len(constants) - 1, 0.0
+        return number_key(end)
+
+    for kind, name, value_kind, lo, hi, lo_open, hi_open, members, operator, folded, other in predicates:
+        lo_key = end_key(lo)
+        hi_key = lo_key if hi is lo else end_key(hi)
+        flags = FLAG_LO_OPEN * lo_open | FLAG_HI_OPEN * hi_open | FLAG_IGNORE_CASE * folded
+        flags |= FLAG_HAS_LO * (lo is not None) | FLAG_HAS_HI * (hi is not None)
+        records.append(
+            (
+                int(kind),
+                -1 if name is None else number_of(name),
+                -1 if other is None else number_of(other),
+                int(value_kind or 0),
+                flags,
+                _OPERATOR_NUMBER[operator],
+                *lo_key,
+                *hi_key,
+                constant_count + len(constants),
+                len(members),
+            )
+        )
+        for member in members:
+            add_constant(*member)
+    return records, constants
+
+
+def decode_predicate(
+    columns: CatalogueColumns, predicate_idx: int, attribute: str | None, other: str | None
+) -> Predicate:
+    """Return a predicate of the catalogue; its attributes' names are given by the caller."""
+    kind = PredicateKind(int(columns.predicate_kind[predicate_idx]))
+    value_kind = ValueKind(int(columns.predicate_value_kind[predicate_idx]) or 1)
+    flags = int(columns.predicate_flags[predicate_idx])
+    lo: CanonicalConstant | None = None
+    hi: CanonicalConstant | None = None
+    lo_key = columns.predicate_lo_whole[predicate_idx], columns.predicate_lo_part[predicate_idx]
+    hi_key = columns.predicate_hi_whole[predicate_idx], columns.predicate_hi_part[predicate_idx]
+    if flags & FLAG_HAS_LO:
+        lo = _decode_end(columns, value_kind, *lo_key)
+    if flags & FLAG_HAS_HI:
+        hi = lo if lo is not None and hi_key == lo_key else _decode_end(columns, value_kind, *hi_key)
+    first = int(columns.predicate_constant_start[predicate_idx])
+    count = int(columns.predicate_constant_count[predicate_idx])
+    return Predicate(
+        kind,
+        attribute,
+        value_kind if kind in (PredicateKind.RANGE, PredicateKind.EXCEPT) else None,
+        lo,
+        hi,
+        bool(flags & FLAG_LO_OPEN),
+        bool(flags & FLAG_HI_OPEN),
+        tuple(decode_constant(columns, idx) for idx in range(first, first + count)),
+        TEXT_OPERATOR_NAMES[int(columns.predicate_operator[predicate_idx])],
+        bool(flags & FLAG_IGNORE_CASE),
+        other,
+    )
+
+
+def decode_constant(columns: CatalogueColumns, constant_idx: int) -> tuple[ValueKind, CanonicalConstant]:
+    """Return a constant of the catalogue with its kind."""
+    kind = ValueKind(int(columns.constant_kind[constant_idx]))
+    whole = int(columns.constant_whole[constant_idx])
+    if kind == ValueKind.TEXT:
+        return kind, columns.heap[whole : whole + int(columns.constant_size[constant_idx])].tobytes()
+    if kind == ValueKind.BOOLEAN:
+        return kind, bool(whole)
+    return kind, number_of_key(whole, float(columns.constant_part[constant_idx]))
+
+
+def _decode_end(columns: CatalogueColumns, kind: ValueKind, whole: Any, part: Any) -> CanonicalConstant:
+    if kind == ValueKind.TEXT:
+        return decode_constant(columns, int(whole))[1]
+    if kind == ValueKind.BOOLEAN:
+        return bool(whole)
+    return number_of_key(int(whole), float(part))

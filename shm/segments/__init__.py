@@ -1,0 +1,4 @@
+"""Shared-memory segments, and the table of the columns in them.
+
+Start with `columns`.
+"""

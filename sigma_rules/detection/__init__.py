@@ -1,0 +1,4 @@
+"""Matches rules against log files, for `pubsub-cluster match`.
+
+Start with `detector`.
+"""

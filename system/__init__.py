@@ -1,0 +1,4 @@
+"""Operating-system services: child processes, priorities, memory and logging.
+
+Start with `process`.
+"""

@@ -1,0 +1,29 @@
+"""Every module that is started or loaded by name instead of being imported.
+
+These dependencies may point up the layers, and an import checker cannot see them, so they are listed here.
+"""
+
+from __future__ import annotations
+
+import importlib
+from types import ModuleType
+
+SUPERVISOR_MODULE = "pubsub_cluster.coordinator.supervisor"
+COORDINATOR_MODULE = "pubsub_cluster.coordinator.main"
+WORKER_MODULE = "pubsub_cluster.workers.process"
+TUNER_MODULE = "pubsub_cluster.tuner.process"
+RETAINER_MODULE = "pubsub_cluster.workers.retained.process"
+KEEPER_MODULE = "pubsub_cluster.coordinator.maintenance.process"
+VERIFIER_MODULE = "pubsub_cluster.verification"
+COMPILER_MODULE = "pubsub_cluster.embedded.compiling"
+MEASURE_MODULE = "pubsub_cluster.workers.calibration.process"
+DELIVERY_MEASURE_MODULE = "pubsub_cluster.coordinator.delivery.multicast.calibration_process"
+ENGINE_PLUGIN_MODULE = "pubsub_cluster.algorithms.engine_plugin"
+
+
+def engine_plugin() -> ModuleType:
+    """Load the alternative engines of ``start --engine``; slow, because it imports Numba.
+
+    The module provides `MATCHERS` (by name), `make_matcher(name)` and the workers' `MatcherEngine`.
+    """
+    return importlib.import_module(ENGINE_PLUGIN_MODULE)

@@ -1,0 +1,4 @@
+"""The builder's view of a catalogue: clauses, predicates and candidate tables.
+
+Start with `work`.
+"""

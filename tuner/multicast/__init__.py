@@ -1,0 +1,4 @@
+"""Clusters subscribers into multicast groups.
+
+Start with `groups`.
+"""

@@ -1,0 +1,4 @@
+"""Samples and counts events to estimate how often predicates hold.
+
+Start with `selectivity`.
+"""

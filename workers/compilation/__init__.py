@@ -1,0 +1,4 @@
+"""The disk cache of compiled kernels, and progress messages while compiling.
+
+Start with `store`.
+"""

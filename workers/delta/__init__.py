@@ -1,0 +1,4 @@
+"""Matches the subscriptions that are newer than the layout.
+
+Start with `index`.
+"""

@@ -1,0 +1,4 @@
+"""Turns event values into a layout's dictionary codes (labels).
+
+Start with `encoder`.
+"""

@@ -1,0 +1,4 @@
+"""Reads payloads and log lines into arrays of values.
+
+Start with `batch`, then `scanner`.
+"""

@@ -1,0 +1,158 @@
+"""A batch as a worker reads it: scanned or seen as columns at once, decoded by attribute only when asked.
+
+Rows (JSON, MessagePack) become a `FlatBatch`. Columns that need no closer look are used as they come
+(`workers.events.dense`). Everything else is what `decode_payload` makes of it. `raw` gives values by
+attribute. Of scanned rows it has only the attributes that the scanner wanted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.documents import DECODERS
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.schema.event_types import checked_batch
+from pubsub_cluster.protocol.batch.decode import decode_payload
+from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
+from pubsub_cluster.workers.events.flat_batch import (
+    FlatBatch,
+    entries_of_flat,
+    raw_of,
+    rows_of_flat,
+)
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.events.scanner import Scanner
+
+
+class EventBatch:
+    """The events of one checked payload; the buffers must outlive it.
+
+    Parameters
+    ----------
+    header : mapping
+    buffers : sequence of bytes-like
+    names : NameTable
+        Of the same schema and limits; one batch at a time may use it.
+    schema : Schema
+    limits : Limits
+    column_reader : ColumnReader, optional
+        Of the same schema and limits; kept from batch to batch it knows what headers say.
+    scanner : Scanner, optional
+        Over `names`; the batch is valid until it is used again. By default all attributes are read.
+
+    Attributes
+    ----------
+    event_count : int
+    flat : FlatBatch or None
+        The entries of rows.
+    dense : DenseColumns or None
+        Columns to use as they are.
+    fallback_count : int
+        Rows that the scanner left to the plain decoder.
+    """
+
+    flat: FlatBatch | None = None
+    dense: DenseColumns | None = None
+    fallback_count = 0
+    _raw: RawBatch | None = None
+    _rows: tuple[I4, I8] | None = None
+
+    def __init__(
+        self,
+        header: Mapping[str, Any],
+        buffers: Sequence[Buffer],
+        names: NameTable,
+        schema: Schema = EMPTY_SCHEMA,
+        limits: Limits = DEFAULT_LIMITS,
+        column_reader: ColumnReader | None = None,
+        scanner: Scanner | None = None,
+    ) -> None:
+        self.event_count: int = header["event_count"]
+        self.names = names
+        self._decode = (header, buffers, schema, limits)
+        if header["format"] in DECODERS:
+            documents, offsets = memoryview(buffers[1]).cast("B"), np.frombuffer(buffers[0], np.int64)
+            self._take((scanner or Scanner(names)).read(documents, offsets, header["format"]))
+        elif (
+            header["format"] == "columns"
+            and schema.types is None
+            and len(header["columns"]) <= limits.event_values_max
+        ):
+            self.dense = (column_reader or ColumnReader(schema, limits)).read(header, buffers)
+
+    @classmethod
+    def of_flat(cls, flat: FlatBatch, names: NameTable) -> EventBatch:
+        """Return a batch that is scanned already."""
+        batch = cls.__new__(cls)
+        batch.event_count, batch.names = flat.event_count, names
+        batch._take(flat)
+        return batch
+
+    def _take(self, flat: FlatBatch) -> None:
+        """Keep scanned rows; event types and wide integers are handled by attribute instead."""
+        self.fallback_count = flat.fallback_count
+        types = self.names.schema.types
+        if types is not None:
+            self._raw = checked_batch(raw_of(flat, self.names), types)
+        elif flat.wide:
+            self._raw = raw_of(flat, self.names)
+        else:
+            self.flat = flat
+
+    @classmethod
+    def of_raw(cls, raw: RawBatch, names: NameTable) -> EventBatch:
+        """Return a batch that is decoded already."""
+        batch = cls({"format": "decoded", "event_count": raw.event_count}, [], names)
+        batch._raw = raw
+        return batch
+
+    @property
+    def refused(self) -> dict[int, EventError]:
+        """Refused events by index."""
+        if self.dense is not None:
+            return {}
+        return self.flat.refused if self.flat is not None else self.raw.refused
+
+    @property
+    def raw(self) -> RawBatch:
+        """Values by attribute; made at the first use."""
+        if self._raw is None:
+            self._raw = (
+                raw_of(self.flat, self.names) if self.flat is not None else decode_payload(*self._decode)
+            )
+        return self._raw
+
+    def forget_derived(self) -> None:
+        """Drop what was computed from `flat`, after the scanner has refilled its arrays."""
+        self._raw = self._rows = None
+
+    def rows(self) -> tuple[I4, I8]:
+        """Return event and row of every entry of `flat`, in the order of the events."""
+        assert self.flat is not None
+        if self._rows is None:
+            self._rows = rows_of_flat(self.flat)
+        return self._rows
+
+    def entries_of(self, name: str) -> AttributeEntries:
+        """Return the values of one attribute."""
+        if self._raw is None and self.flat is not None:
+            return entries_of_flat(self.flat, self.rows(), int(self.names.numbers_of([name])[0]))
+        return self.raw.attributes.get(name, AttributeEntries())
+
+    def named_texts(self, names: Container[str] | None) -> Iterable[tuple[str, TextEntries]]:
+        """Return the texts of some attributes, or of all, with their names."""
+        if self.dense is not None:
+            return self.dense.named_texts(names)
+        return [
+            (name, entries.texts)
+            for name, entries in self.raw.attributes.items()
+            if entries.texts is not None and (names is None or name in names)
+        ]

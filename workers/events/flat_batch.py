@@ -1,0 +1,113 @@
+"""Scanned events: their values in event order, and the conversion to values by attribute."""
+
+from __future__ import annotations
+
+import itertools
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.raw_batch import (
+    AttributeEntries,
+    BooleanEntries,
+    NumberEntries,
+    RawBatch,
+    TextEntries,
+    WideInteger,
+)
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER
+
+
+class FlatBatch(NamedTuple):
+    """Values of n events; the entries of event i are those from ``event_first[i]`` to ``event_stop[i]``.
+
+    All arrays are read-only. Those of entries may be longer than what the events have of them.
+
+    Attributes
+    ----------
+    event_count : int
+    event_first, event_stop : int64[n]
+        Refused events are empty.
+    name : int32[m]
+        By `NameTable`.
+    kind : int8[m]
+        As in `workers.kernels.parsing.entries`.
+    whole : int64[m]
+        Number key, 0 or 1, or where a text starts in `data`.
+    part : float64[m]
+        Number key; undefined for texts.
+    stop : int64[m]
+        Where a text stops; undefined for others.
+    data : uint8[]
+    refused : dict of int to EventError
+    wide : dict of int to int, optional
+        Exact values, by row, of integers beyond 64 bits.
+    fallback_count : int
+        Events that the plain decoder read.
+    """
+
+    event_count: int
+    event_first: I8
+    event_stop: I8
+    name: I4
+    kind: I1
+    whole: I8
+    part: F8
+    stop: I8
+    data: U1
+    refused: dict[int, EventError]
+    wide: dict[int, int] | None = None
+    fallback_count: int = 0
+
+
+def raw_of(flat: FlatBatch, names: NameTable) -> RawBatch:
+    """Return the values of a batch by attribute; equal to what `decode_payload` gives."""
+    event, row = rows_of_flat(flat)
+    key = flat.name[row].astype(np.int64) * 4 + flat.kind[row]
+    order = np.argsort(key, kind="stable")
+    event, row, key = event[order], row[order], key[order]
+    bounds = np.flatnonzero(np.diff(key, prepend=-1, append=-1)).tolist()
+    wide: dict[str, list[WideInteger]] = {}
+    is_wide = np.isin(row, list(flat.wide)) if flat.wide else None
+    attributes: dict[str, AttributeEntries] = {}
+    for first, stop in itertools.pairwise(bounds):
+        name = names.name_of(int(key[first]) >> 2)
+        found = attributes.get(name, AttributeEntries())
+        attributes[name] = _with_rows(found, int(key[first]) & 3, event[first:stop], flat, row[first:stop])
+        if flat.wide and is_wide is not None:
+            events, rows = event[first:stop], row[first:stop]
+            for at in np.flatnonzero(is_wide[first:stop]).tolist():
+                position = at - int(events.searchsorted(events[at]))
+                wide.setdefault(name, []).append(WideInteger(int(events[at]), position, flat.wide[rows[at]]))
+    return RawBatch(flat.event_count, attributes, dict(flat.refused), wide or None)
+
+
+def _with_rows(found: AttributeEntries, kind: int, event: I4, flat: FlatBatch, row: I8) -> AttributeEntries:
+    if kind == KIND_BOOLEAN:
+        return found._replace(booleans=BooleanEntries(event, flat.whole[row].astype(np.uint8)))
+    if kind == KIND_NUMBER:
+        return found._replace(numbers=NumberEntries(event, flat.whole[row], flat.part[row]))
+    return found._replace(texts=TextEntries(event, flat.whole[row], flat.stop[row], flat.data))
+
+
+def entries_of_flat(flat: FlatBatch, rows: tuple[I4, I8], number: int) -> AttributeEntries:
+    """Return the values of the name of that number; `rows` as `rows_of_flat` gives them."""
+    event, row = rows
+    picked = np.flatnonzero(flat.name[row] == number)
+    event, row = event[picked], row[picked]
+    found = AttributeEntries()
+    for kind in np.unique(flat.kind[row]).tolist():
+        mine = flat.kind[row] == kind
+        found = _with_rows(found, kind, event[mine], flat, row[mine])
+    return found
+
+
+def rows_of_flat(flat: FlatBatch) -> tuple[I4, I8]:
+    """Return event and row of every entry, in the order of the events."""
+    count = flat.event_stop - flat.event_first
+    event = np.repeat(np.arange(flat.event_count, dtype=np.int32), count)
+    row: I8 = np.repeat(flat.event_first - np.cumsum(count) + count, count) + np.arange(len(event))
+    return event, row

@@ -1,0 +1,127 @@
+"""Numbers for attribute names: the trie that the scanner walks (`kernels.parsing.names`).
+
+Numbers are stable until `epoch` changes. That happens between batches, once too many names have been learned
+from events; holders of numbers then ask again.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.schema import DomainKind, Schema
+from pubsub_cluster.language.values import encode_texts
+from pubsub_cluster.workers.kernels.parsing import names as kernels
+from pubsub_cluster.workers.kernels.parsing import tokens
+from pubsub_cluster.workers.kernels.parsing.scan import FORBIDDEN, PADDING_BYTES, STRINGS, UNIQUE, WANTED
+
+LEARNED_NAMES_MAX = 65_536
+_NODES_MIN = 1_024
+_HEAP_BYTES_MIN = 1 << 15
+_SEED = 1 + int.from_bytes(os.urandom(7), "little")
+
+# Token types that are canonical as they are; other values are converted or refused in Python.
+_CANONICAL = {
+    DomainKind.INTEGER: tokens.INTEGER,
+    DomainKind.FLOAT: tokens.INTEGER | tokens.DOUBLE,
+    DomainKind.STRING: STRINGS,
+    DomainKind.BOOLEAN: tokens.BOOLEAN,
+    DomainKind.TIMESTAMP: tokens.INTEGER,
+}
+_UNDECLARED = tokens.BOOLEAN | tokens.INTEGER | tokens.DOUBLE | STRINGS
+
+
+class NameTable:
+    """The trie of names under one schema. Declared attributes are always wanted: they must be checked."""
+
+    def __init__(self, schema: Schema, limits: Limits) -> None:
+        self.schema = schema
+        self.limits = limits
+        self.epoch = 0
+        self._default_flags = FORBIDDEN if schema.closed else _UNDECLARED
+        self._flags = {
+            each.name: WANTED | _CANONICAL.get(each.domain, 0) | (UNIQUE if each.unique else 0)
+            for each in schema.attributes
+        }
+        self._reset()
+
+    @property
+    def count(self) -> int:
+        """All numbers are below this."""
+        return self._state[kernels.NODE_COUNT]
+
+    def want(self, names: Sequence[str], flags: int | None = None) -> None:
+        """Make the scanner emit these attributes, or give them other `flags`; known ones keep theirs."""
+        new = [name for name in names if name not in self._flags]
+        self._flags.update(dict.fromkeys(new, WANTED | self._default_flags if flags is None else flags))
+        self._write_flags(new)
+
+    def numbers_of(self, names: Sequence[str]) -> I4:
+        """Return the numbers of names, adding those that are new."""
+        offsets, data = encode_texts(names)
+        while True:
+            numbers = np.full(len(names), kernels.ROOT, np.int32)
+            self._insert(numbers, data, offsets)
+            if kernels.TRIE_FULL not in numbers:
+                return numbers
+            self.grow()
+
+    def name_of(self, number: int) -> str:
+        """Return the name that has a number."""
+        name = self._names.get(number)
+        if name is None:
+            segments, at = [], number
+            while at != kernels.ROOT:
+                node = self.trie.node[at].tolist()
+                segments.append(self.trie.heap[node[kernels.START] :][: node[kernels.SIZE]].tobytes())
+                at = node[kernels.PARENT]
+            name = self._names[number] = b".".join(reversed(segments)).decode()
+        return name
+
+    def trim(self) -> None:
+        """Forget the names learned from events if there are too many; the one place where numbers change."""
+        if self.count > self._wanted_nodes + LEARNED_NAMES_MAX:
+            self._reset()
+            self.epoch += 1
+
+    def grow(self) -> None:
+        """Double the capacity; numbers stay the same."""
+        old = self.trie
+        nodes, used = old.node[: self.count], old.state[kernels.HEAP_USED]
+        self._allocate(2 * len(old.node), 2 * len(old.heap))
+        offsets = np.append(nodes[:, kernels.START], used)
+        self._insert(nodes[:, kernels.PARENT].astype(np.int32), old.heap[:used].tobytes(), offsets)
+        self.trie.node[: len(nodes), kernels.FLAGS] = nodes[:, kernels.FLAGS]
+
+    def _reset(self) -> None:
+        self._allocate(_NODES_MIN, _HEAP_BYTES_MIN)
+        self._names: dict[int, str] = {}
+        self._wanted_nodes = 0
+        self._write_flags(list(self._flags))
+
+    def _allocate(self, node_count: int, heap_size: int) -> None:
+        self.trie = empty_trie(node_count, heap_size, self._default_flags)
+        self._state = self.trie.state.data  # reads faster than the array
+
+    def _write_flags(self, names: list[str]) -> None:
+        before = self.count
+        numbers = self.numbers_of(names)
+        self.trie.node[numbers, kernels.FLAGS] = [self._flags[name] for name in names]
+        self._wanted_nodes += self.count - before
+
+    def _insert(self, nodes: I4, paths: bytes, offsets: I8) -> None:
+        if len(nodes):
+            padded = np.frombuffer(bytearray(paths + bytes(PADDING_BYTES)), np.uint8)
+            kernels.follow_paths(self.trie, padded, offsets, True, nodes)
+
+
+def empty_trie(node_count: int, heap_size: int, default_flags: int = 0) -> kernels.Trie:
+    """Return a trie with capacity for `node_count` nodes, a power of two."""
+    state = np.zeros(kernels.DEFAULT_FLAGS + 1, np.int64)
+    state[kernels.SEED], state[kernels.DEFAULT_FLAGS] = _SEED, default_flags
+    node = np.zeros((node_count, kernels.NODE_COLUMNS), np.int64)
+    return kernels.Trie(np.full(4 * node_count, -1, np.int32), node, np.empty(heap_size, np.uint8), state)

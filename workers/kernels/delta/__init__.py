@@ -1,0 +1,4 @@
+"""Kernels that match subscriptions outside the layout.
+
+Start with `direct`, the simplest.
+"""

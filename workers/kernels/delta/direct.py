@@ -1,0 +1,278 @@
+"""Evaluates catalogue rows on scanned events, with no index and no preparation.
+
+Text operators are left to the caller. A row is first evaluated as if its text literals held. If it passes,
+each text that matters becomes a *question*, and the caller runs the kernel again with the answers. Which
+questions are asked never depends on an answer, so both runs number them alike.
+
+Work is counted in *steps* of about one comparison, and the kernel gives up when its budget is spent.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.language.predicate import PredicateKind, ValueKind
+from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
+from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
+from pubsub_cluster.workers.kernels.delta.keyed_rows import RowSource
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+
+BUCKETS = 256
+ROW_STEPS = 4
+"""Of a row that fails its first comparison."""
+QUESTION_STEPS = 100
+BYTES_PER_STEP = 8
+STEPS_LEFT, ASKED = range(2)
+"""Items of `Scratch.state`."""
+
+_EXISTS, _RANGE, _SET = int(PredicateKind.EXISTS), int(PredicateKind.RANGE), int(PredicateKind.SET)
+_TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
+_TO_VALUE_KIND = int(ValueKind.BOOLEAN) - KIND_BOOLEAN  # both list the kinds in one order
+
+
+class Rules(NamedTuple):
+    """The catalogue, and the `NameTable` number of each of its attributes."""
+
+    rows: RowSource
+    predicates: PredicateSource
+    constants: ConstantSource
+    name_of: I4
+
+
+class Events(NamedTuple):
+    """The arrays of a `FlatBatch`."""
+
+    event_first: I8
+    event_stop: I8
+    name: I4
+    kind: I1
+    whole: I8
+    part: F8
+    stop: I8
+    data: U1
+
+
+class Scratch(NamedTuple):
+    """Working memory; the kernel gives up on whatever does not fit."""
+
+    state: I8
+    head: I4  # [BUCKETS]: by name, an entry of the event (counted from its first one) or -1
+    link: I4  # the next entry of the same bucket
+    stack: U1
+    question: I8  # [q, 3]: predicate, start and stop of the text
+    answer: U1  # [q]
+
+
+@leaf
+def compare(events: Events, entry: int, whole: int, part: float, size: int, heap: U1) -> tuple[int, int]:
+    """Compare a value with a constant of its kind; return a number with the order's sign, and the steps."""
+    value = events.whole[entry]
+    if events.kind[entry] == KIND_TEXT:
+        length = events.stop[entry] - value
+        at, shared = 0, min(length, size)
+        while at < shared and events.data[value + at] == heap[whole + at]:
+            at += 1
+        order = length - size
+        if at < shared:
+            order = -1 if events.data[value + at] < heap[whole + at] else 1
+        return order, 1 + at // BYTES_PER_STEP
+    if value != whole:
+        return -1 if value < whole else 1, 1
+    if events.kind[entry] == KIND_NUMBER and events.part[entry] != part:
+        return -1 if events.part[entry] < part else 1, 1
+    return 0, 1
+
+
+@leaf
+def is_in_range(
+    predicate: int,
+    predicates: PredicateSource,
+    constants: ConstantSource,
+    events: Events,
+    entry: int,
+    state: I8,
+) -> bool:
+    """Return whether a value of the range's kind lies in it."""
+    flags = predicates.predicate_flags[predicate]
+    for end in range(2):
+        if not flags & (HAS_HI if end else HAS_LO):
+            continue
+        whole = (predicates.predicate_hi_whole if end else predicates.predicate_lo_whole)[predicate]
+        part = (predicates.predicate_hi_part if end else predicates.predicate_lo_part)[predicate]
+        size = 0
+        if events.kind[entry] == KIND_TEXT:
+            whole, size = constants.constant_whole[whole], constants.constant_size[whole]
+        order, steps = compare(events, entry, whole, part, size, constants.heap)
+        state[STEPS_LEFT] -= steps
+        if (order > 0 if end else order < 0) or (order == 0 and flags & (HI_OPEN if end else LO_OPEN)):
+            return False
+    return True
+
+
+@leaf
+def is_member(
+    first: int, count: int, constants: ConstantSource, events: Events, entry: int, state: I8
+) -> bool:
+    """Return whether a value equals one of `count` constants."""
+    for at in range(first, first + count):
+        order, steps = 1, 1
+        if constants.constant_kind[at] == events.kind[entry] + _TO_VALUE_KIND:
+            whole, part = constants.constant_whole[at], constants.constant_part[at]
+            order, steps = compare(events, entry, whole, part, constants.constant_size[at], constants.heap)
+        state[STEPS_LEFT] -= steps
+        if order == 0:
+            return True
+        if state[STEPS_LEFT] < 0:
+            break
+    return False
+
+
+@leaf
+def ask(predicate: int, start: int, stop: int, scratch: Scratch) -> bool:
+    """Write a question and return its answer, which means nothing in the first run."""
+    number = scratch.state[ASKED]
+    if number == len(scratch.answer):
+        scratch.state[STEPS_LEFT] = -1
+        return False
+    scratch.state[ASKED] += 1
+    scratch.state[STEPS_LEFT] -= QUESTION_STEPS + (stop - start) // BYTES_PER_STEP
+    scratch.question[number, 0] = predicate
+    scratch.question[number, 1] = start
+    scratch.question[number, 2] = stop
+    return bool(scratch.answer[number])
+
+
+@leaf
+def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, scratch: Scratch) -> bool:
+    """Return whether some value of an event satisfies a predicate; gives up on comparing two attributes."""
+    _, predicates, constants, name_of = rules
+    kind, attribute = predicates.predicate_kind[predicate], predicates.predicate_attribute[predicate]
+    first, state = events.event_first[event], scratch.state
+    is_any = attribute < 0
+    at = events.event_stop[event] - first - 1 if is_any else scratch.head[name_of[attribute] % BUCKETS]
+    holds = False
+    while at >= 0 and state[STEPS_LEFT] >= 0 and (kind == _TEXT or not holds):
+        entry = first + at
+        at = at - 1 if is_any else scratch.link[at]
+        state[STEPS_LEFT] -= 1
+        if not is_any and events.name[entry] != name_of[attribute]:
+            continue
+        if kind == _EXISTS:
+            holds = True
+        elif kind == _COMPARE:
+            state[STEPS_LEFT] = -1
+        elif kind == _TEXT:
+            if events.kind[entry] == KIND_TEXT:
+                holds |= ask(predicate, events.whole[entry], events.stop[entry], scratch)
+        elif (
+            kind != _SET and predicates.predicate_value_kind[predicate] != events.kind[entry] + _TO_VALUE_KIND
+        ):
+            continue
+        elif kind == _RANGE:
+            holds = is_in_range(predicate, predicates, constants, events, entry, state)
+        else:
+            start = predicates.predicate_constant_start[predicate]
+            count = predicates.predicate_constant_count[predicate]
+            holds = is_member(start, count, constants, events, entry, state) == (kind == _SET)
+    return holds
+
+
+@leaf
+def evaluate_clause(
+    clause: int, is_program: bool, is_exact: bool, rules: Rules, events: Events, event: int, scratch: Scratch
+) -> tuple[bool, bool]:
+    """Return whether a conjunction or program holds, and whether a literal was only assumed to.
+
+    Unless `is_exact`, text and comparison literals are assumed to hold. Negation occurs in literals only, so
+    that cannot turn true into false.
+    """
+    rows, stack = rules.rows, scratch.stack
+    holds, is_assumed, depth = True, False, 0
+    for at in range(rows.literal_start[clause], rows.literal_start[clause + 1]):
+        code = rows.literal[at]
+        scratch.state[STEPS_LEFT] -= 1
+        if code < 0:
+            operands, true_count = -code >> 1, 0
+            for _ in range(operands):
+                depth -= 1
+                true_count += 1 if stack[depth] else 0
+            truth = true_count > 0 if code & 1 else true_count == operands
+        elif is_exact or rules.predicates.predicate_kind[code >> 1] < _TEXT:
+            truth = predicate_holds(code >> 1, rules, events, event, scratch) != bool(code & 1)
+        else:
+            truth = is_assumed = True
+        if not is_program:
+            holds &= truth
+            if not holds and not is_exact:
+                break
+        elif depth < len(stack):
+            stack[depth] = holds = truth
+            depth += 1
+        else:
+            scratch.state[STEPS_LEFT] = -1
+            break
+    return holds, is_assumed
+
+
+@kernel
+def match_directly(
+    rows: I4,
+    bounds: tuple[int, int, int, int, int, int],
+    rules: Rules,
+    events: Events,
+    scratch: Scratch,
+    out: tuple[I4, I4],
+) -> tuple[int, int, int]:
+    """Append the (event, row) pairs that match to `out`.
+
+    Parameters
+    ----------
+    rows : int32[]
+        Catalogue rows, ascending.
+    bounds : tuple
+        First and stop index in `rows`, the catalogue row to stop before, the version (rows removed by then
+        are skipped), the pairs already in `out`, and the budget in steps.
+
+    Returns
+    -------
+    steps_left, pair_count, question_count : int
+        Negative `steps_left`: the kernel gave up.
+    """
+    first, stop, row_stop, version, count, budget = bounds
+    state, clause_start = scratch.state, rules.rows.clause_start
+    state[STEPS_LEFT], state[ASKED] = budget, 0
+    for event in range(len(events.event_first)):
+        entry_count = events.event_stop[event] - events.event_first[event]
+        if entry_count > len(scratch.link):
+            return -1, 0, 0
+        state[STEPS_LEFT] -= entry_count + stop - first
+        for bucket in range(BUCKETS):
+            scratch.head[bucket] = -1
+        for at in range(entry_count):
+            bucket = events.name[events.event_first[event] + at] % BUCKETS
+            scratch.link[at] = scratch.head[bucket]
+            scratch.head[bucket] = at
+        for at in range(first, stop):
+            row = rows[at]
+            if row >= row_stop or 0 < rules.rows.removed_version[row] <= version:
+                continue
+            clause, end = int(np.int64(clause_start[row])) >> 1, np.int64(clause_start[row + 1])
+            matches = is_exact = False
+            while clause < end >> 1:
+                holds, is_assumed = evaluate_clause(
+                    clause, bool(end & 1), is_exact, rules, events, event, scratch
+                )
+                is_exact = holds and is_assumed
+                if not is_exact:
+                    matches |= holds
+                    clause += 1
+            if state[STEPS_LEFT] < 0 or count == len(out[0]):
+                return -1, 0, 0
+            if matches:
+                out[0][count], out[1][count] = event, row
+                count += 1
+    return state[STEPS_LEFT], count, state[ASKED]

@@ -1,0 +1,4 @@
+"""Kernels that look up the dictionary code of each value.
+
+Start with `encode`.
+"""

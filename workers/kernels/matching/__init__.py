@@ -1,0 +1,4 @@
+"""Kernels that match encoded events against a layout.
+
+Start with `match`.
+"""

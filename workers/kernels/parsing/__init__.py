@@ -1,0 +1,4 @@
+"""Kernels that read JSON and MessagePack.
+
+Start with `scan`.
+"""

@@ -1,0 +1,212 @@
+"""The event scanner: one pass over a JSON or MessagePack document that walks the trie of attribute names.
+
+Values of wanted attributes become entries. Everything else is validated and counted, so that whether an
+event is accepted never depends on the catalogue. The scanner refuses nothing itself: an event that is
+malformed, exceeds a limit, violates the schema or repeats a key is left to the plain decoder.
+
+Nulls and the start of each object pass through the main loop with their trie node, and the stack holds the
+position within every open array. Operators that need these can emit them there, under a new flag.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I8, U1
+from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
+from pubsub_cluster.workers.kernels.parsing.entries import (
+    FALLBACK,
+    KIND_BOOLEAN,
+    KIND_NUMBER,
+    KIND_TEXT,
+    KIND_UNCONVERTED,
+    Entries,
+    key_of_double,
+)
+from pubsub_cluster.workers.kernels.parsing.names import NOT_FOUND, TRIE_FULL, Trie
+from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES
+from pubsub_cluster.workers.kernels.tables import Index
+
+PADDING_BYTES = 2 * BLOCK_BYTES
+ENTRIES_FULL = -4
+
+# Flags of a trie node, above the token types that it takes without conversion.
+WANTED = 1 << 10
+UNIQUE = 1 << 11  # a second value sends the event to the plain decoder
+FORBIDDEN = 1 << 12  # any value does
+
+STRINGS = tokens.STRING | tokens.ESCAPED_STRING
+FRAME_WORDS = 5
+
+
+class ScanRules(NamedTuple):
+    """What to read, and within which limits."""
+
+    is_json: bool
+    wants_all: bool  # emit every attribute, adding new names to the trie
+    name_size_max: int
+    text_size_max: int
+    values_max: int
+
+
+@leaf
+def _read_key(data: U1, at: Any, stop: Any, is_json: bool) -> tuple[Any, Any, Any]:
+    """Return where a member's value starts (-1 if it is malformed) and the span of its decoded key."""
+    if not is_json:
+        token, at, start, _ = msgpack.read_value(data, at, stop)
+        return at if token == tokens.STRING else -1, start, at
+    if data[Index(at)] != json.QUOTE:
+        return -1, at, at
+    token, at, start, _ = json.read_string(data, at + 1)
+    end = json.unescape(data, start, at - 1) if token == tokens.ESCAPED_STRING else at - 1
+    at = json.skip_space(data, at)
+    if token == tokens.INVALID or data[Index(at)] != json.COLON:
+        return -1, at, at
+    return json.skip_space(data, at + 1), start, end
+
+
+@leaf
+def _scan_event(
+    data: U1, at: Any, stop: Any, row: Any, trie: Trie, rules: ScanRules, stack: I8, entries: Entries
+) -> tuple[Any, int]:
+    """Write one event's entries from `row` on.
+
+    Returns the next row (or `FALLBACK`, `TRIE_FULL`, `ENTRIES_FULL`) and the number of unconverted values.
+    """
+    is_json, nodes = rules.is_json, trie.node
+    all_flags = WANTED if rules.wants_all else 0
+    default_flags = trie.state[names.DEFAULT_FLAGS]
+    event_serial = trie.state[names.SERIAL] + 1
+    depth = value_count = unconverted = 0
+    # The next value: its trie node and the size of its full name.
+    node, name_size = names.ROOT, -1
+    # The innermost container: the same two, a serial number (0 for an array), members read and announced.
+    parent = parent_size = serial = position = length = 0
+    if is_json:
+        at = json.skip_space(data, at)
+    while True:
+        flags = nodes[Index(node), names.FLAGS] | all_flags if node >= 0 else default_flags
+        first = at
+        if is_json:
+            token, at, whole, part = json.read_value(data, at, flags & WANTED != 0)
+        else:
+            token, at, whole, part = msgpack.read_value(data, at, stop)
+        if token == tokens.INVALID or (depth == 0 and token != tokens.OBJECT):
+            return FALLBACK, 0
+        if token >= tokens.OBJECT:
+            if depth == len(stack):
+                return FALLBACK, 0
+            frame = stack[depth]
+            frame[0], frame[1], frame[2], frame[3], frame[4] = parent, parent_size, serial, position, length
+            depth += 1
+            parent, parent_size, serial, position, length = node, name_size, 0, 0, whole
+            if token == tokens.OBJECT:
+                serial = trie.state[names.SERIAL] = trie.state[names.SERIAL] + 1
+        elif token != tokens.NULL:
+            value_count += 1
+            end = at - 1 if is_json else at
+            is_too_long = token & STRINGS != 0 and end - whole > rules.text_size_max
+            if flags & FORBIDDEN or is_too_long or value_count > rules.values_max:
+                return FALLBACK, 0
+            if flags & WANTED:
+                if row == len(entries.name):
+                    return ENTRIES_FULL, 0
+                if flags & UNIQUE:
+                    if nodes[node, names.SEEN_IN_EVENT] == event_serial:
+                        return FALLBACK, 0
+                    nodes[node, names.SEEN_IN_EVENT] = event_serial
+                kind = KIND_NUMBER
+                if not flags & token:
+                    kind, whole, end = KIND_UNCONVERTED, first, at
+                    unconverted += 1
+                elif token & STRINGS:
+                    kind = KIND_TEXT
+                    if token == tokens.ESCAPED_STRING:
+                        end = json.unescape(data, whole, end)
+                elif token == tokens.DOUBLE:
+                    whole, part = key_of_double(part)
+                elif token == tokens.BOOLEAN:
+                    kind = KIND_BOOLEAN
+                to = Index(row)
+                entries.name[to], entries.kind[to] = node, kind
+                entries.whole[to], entries.part[to], entries.stop[to] = whole, part, end
+                row += 1
+            elif token == tokens.EXTENSION:
+                return FALLBACK, 0
+
+        while True:  # close containers until one has another member
+            if is_json:
+                at = json.skip_space(data, at)
+            if depth == 0:
+                return (row, unconverted) if at == stop else (FALLBACK, 0)
+            if is_json:
+                if data[Index(at)] != (json.CLOSE_OBJECT if serial else json.CLOSE_ARRAY):
+                    break
+                at += 1
+            elif position < length:
+                break
+            depth -= 1
+            frame = stack[depth]
+            parent, parent_size, serial, position, length = frame[0], frame[1], frame[2], frame[3], frame[4]
+        if is_json and position:
+            if data[Index(at)] != json.COMMA:
+                return FALLBACK, 0
+            at = json.skip_space(data, at + 1)
+        position += 1
+        node, name_size = parent, parent_size
+        if serial:
+            at, key_start, key_stop = _read_key(data, at, stop, is_json)
+            if at < 0:
+                return FALLBACK, 0
+            name_size += 1 + key_stop - key_start
+            if name_size > rules.name_size_max:
+                return FALLBACK, 0
+            if parent != NOT_FOUND:
+                node = names.descend(trie, parent, data, key_start, key_stop, rules.wants_all)
+                if node == TRIE_FULL:
+                    return TRIE_FULL, 0
+                if node >= 0:
+                    # "a.b" and {"a": {"b": ...}} share a node without being a repeated key.
+                    is_dotted = nodes[Index(node), names.PARENT] != parent
+                    seen = names.SEEN_AS_DOTTED_KEY if is_dotted else names.SEEN_AS_KEY
+                    if nodes[Index(node), seen] >= serial:
+                        return FALLBACK, 0
+                    nodes[Index(node), seen] = serial
+
+
+@kernel
+def scan_events(
+    data: U1, offsets: I8, trie: Trie, rules: ScanRules, stack: I8, entries: Entries
+) -> tuple[int, int]:
+    """Scan the documents ``data[offsets[i]:offsets[i + 1]]`` into `entries`.
+
+    `data` ends with `PADDING_BYTES` and is modified: strings are unescaped in place. `stack` has a row of
+    `FRAME_WORDS` for each level of nesting allowed.
+
+    Returns
+    -------
+    tuple of (int, int)
+        Entries written, or `TRIE_FULL` or `ENTRIES_FULL`; and how many values and events are left to Python.
+    """
+    row: Any = np.int64(0)
+    left = 0
+    for event in range(len(offsets) - 1):
+        stop = offsets[event + 1]
+        following = data[stop]
+        data[stop] = 0
+        found, unconverted = _scan_event(data, offsets[event], stop, row, trie, rules, stack, entries)
+        data[stop] = following
+        if found == FALLBACK:
+            entries.event_first[event] = FALLBACK
+            left += 1
+        elif found < 0:
+            return found, 0
+        else:
+            entries.event_first[event] = row
+            row = found
+            left += unconverted
+        entries.event_stop[event] = row
+    return row, left

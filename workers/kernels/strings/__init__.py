@@ -1,0 +1,4 @@
+"""Kernels that search strings for many patterns at once.
+
+Start with `bits`.
+"""

@@ -1,0 +1,4 @@
+"""Matches a batch against a layout and its delta.
+
+Start with `engine`.
+"""

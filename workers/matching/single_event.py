@@ -1,0 +1,83 @@
+"""Matches one event at a time, where building offsets and result objects would cost more than matching.
+
+The encoder, layout and delta are those of batches. Only the last step differs: one kernel call replaces
+merging and `Visibility.keep`.
+"""
+
+from __future__ import annotations
+
+from time import perf_counter_ns
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.delta.index import DeltaIndex
+from pubsub_cluster.workers.delta.pairs import too_many_matches
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels.matching.single_event import RowColumns, gather_visible
+from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
+from pubsub_cluster.workers.matching.layout_index import LayoutIndex
+
+_NO_ROWS: I4 = np.zeros(0, np.int32)
+_gather_visible = Settled(gather_visible)
+
+
+class SingleEventMatcher:
+    """Matches against one whole generation; made by `MatchEngine.single_event_matcher`.
+
+    Attributes
+    ----------
+    delta_ns : int
+        Time spent in the delta so far.
+    """
+
+    def __init__(
+        self, catalogue: CatalogueReader, base: LayoutIndex, delta: DeltaIndex, base_rows: int, limits: Limits
+    ) -> None:
+        self.delta_ns = 0
+        self._base = base if len(base.row_catalogue) else None
+        self._delta, self._base_rows = delta, base_rows
+        self._limit = limits.matches_per_batch_max
+        columns = catalogue.columns
+        windows = frozen(columns.window_row), frozen(columns.window_from), frozen(columns.window_until)
+        self._columns = RowColumns(
+            base.row_catalogue, frozen(columns.handle), frozen(columns.removed_version), windows
+        )
+        self._out: I8 = np.empty(0, np.int64)  # NumPy would convert narrower indices at each use
+
+    def match(self, event: EventBatch, counts: CatalogueCounts, version: int, now_us: int) -> I8:
+        """Return the visible catalogue rows of a batch of one event, by handle; valid until the next call.
+
+        Raises
+        ------
+        EventError
+            The event is refused.
+        LimitError
+            More matches than ``limits.matches_per_batch_max``.
+        """
+        if event.refused:
+            raise event.refused[0]
+        base, encoded = self._base, None
+        layout_rows = delta_rows = _NO_ROWS
+        layout_count = delta_count = 0
+        if base is not None:
+            encoded, layout_rows, layout_count = base.match_one(event, self._limit)
+        if counts.rows > self._base_rows:
+            started_ns = perf_counter_ns()
+            pairs = self._delta.match(event, encoded, counts, 0, 1, version)
+            delta_rows, delta_count = pairs.out[1], pairs.count
+            self.delta_ns += perf_counter_ns() - started_ns
+        total = layout_count + delta_count
+        if total > self._limit:
+            raise too_many_matches(total, self._limit)
+        if total > len(self._out):
+            self._out = np.empty(2 * total, np.int64)
+        found = layout_rows, layout_count, delta_rows, delta_count
+        moment = counts.rows, counts.windows, version, now_us
+        count = _gather_visible.call(found, moment, self._columns, self._out)
+        rows = self._out[:count]
+        return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())

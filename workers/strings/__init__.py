@@ -1,0 +1,4 @@
+"""Evaluates string predicates and attribute comparisons over a batch.
+
+Start with `bits`.
+"""
