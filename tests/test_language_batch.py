@@ -272,6 +272,19 @@ def test_empty_batches() -> None:
     check_against_flatten(payload_from_dicts([{}, {"a": []}]), [{}, {}])
 
 
+@pytest.mark.parametrize("separator", [b"\n", b"\r\n", b"\n\n", b" \n "])
+@pytest.mark.parametrize("end", [b"", b"\n", b"\r\n\r\n"])
+def test_long_json_lines(separator, end):
+    lines = [b'{"a":"%b"}' % (b"x" * 600), b'{"a":', b'{"a":2}']
+    header, buffers, _ = payload_from_json(separator.join(lines) + end)
+    check_payload(header, buffers)
+    raw = decode_payload(header, buffers)
+    assert (raw.event_count, list(raw.refused)) == (3, [1])
+    assert [event_as_json(header, buffers, at) for at in (0, 2)] == lines[::2]
+    one_object = lines[0][:-1] + b',"b":' + separator + b"{}}" + end
+    assert payload_from_json(one_object).header["event_count"] == 1
+
+
 def test_json_lines() -> None:
     text = b'\xef\xbb\xbf{"a": 1}\r\n\n  {"a": 12345678901234567890}\nnonsense\n{"a":NaN}\n{"a":1e400}\n'
     payload = payload_from_json(

@@ -101,7 +101,7 @@ def events_as_json(
     data = memoryview(buffers[1])
     documents = [bytes(data[offsets[event_idx] : offsets[event_idx + 1]]) for event_idx in event_idxs]
     if header["format"] == "json":
-        return list(map(repair_json, documents))  # strict decoders refuse a lone surrogate
+        return [repair_json(one.rstrip()) for one in documents]  # strict decoders refuse a lone surrogate
     decode = DECODERS["msgpack"]
     return [msgspec.json.encode(_spelt(decode(document))) for document in documents]
 

@@ -32,6 +32,7 @@ import numpy.typing as npt
 from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.protocol.batch.datetimes import instants_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
@@ -60,6 +61,7 @@ _INTEGER_TYPES = {
         ("uint16", "int32"),
     )
 }
+_LONG_LINE_BYTES = 512  # shorter lines are copied as fast as they are located
 _NIL = b"\xc0"  # MessagePack; stands for an event that could not be encoded
 
 
@@ -143,6 +145,8 @@ def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
                 seen=str(found),
                 remedy="Send one object per line: then a bad line costs only its own event.",
             ) from None
+    if (payload := _lines_in_place(document)) is not None:
+        return payload
     # Reading lines uses memchr; `bytes.split` looks at one byte at a time.
     lines = list(filter(None, map(bytes.strip, io.BytesIO(document))))
     if len(lines) > 1 and not _is_json(lines[0]) and _is_json(document):
@@ -164,6 +168,23 @@ def document_from_dict(event: dict[str, Any]) -> bytes:
     if refused:
         raise refused[0]
     return bytes(buffers[1])
+
+
+def _lines_in_place(document: bytes) -> Payload | None:
+    """Return long, regular NDJSON lines without copying them; each event keeps its line end."""
+    at, size = document.find(b"\n") + 1, len(document)
+    if at < _LONG_LINE_BYTES or not _is_json(document[:at]):
+        return None
+    starts, brace = [0], ord("{")
+    while 0 < at < size:
+        if document[at] != brace:
+            return None
+        starts.append(at)
+        at = document.find(b"\n", at) + 1
+    offsets = np.array([*starts, size], "<i8").tobytes()
+    if size + len(offsets) > DEFAULT_LIMITS.batch_size_bytes_max:
+        return None  # it may fit without its line ends
+    return Payload({"format": "json", "event_count": len(starts)}, [offsets, document], {})
 
 
 def payload_from_columns(columns: Any) -> Payload:
