@@ -231,8 +231,8 @@ def offline(stock: Stock, rule: Rule) -> list[Figure]:
 
 def in_a_cluster(stock: Stock) -> list[Figure]:
     """Deliver in a cluster whose listeners are told by records."""
-    counts = interested(stock, SAMPLE_EVENTS_MAX, CLUSTER_EVENTS).counts
-    found = deliver(stock, [receiver_name(number) for number in range(stock.receivers)], counts)
+    expected = interested(stock, SAMPLE_EVENTS_MAX, CLUSTER_EVENTS).is_interested
+    found = deliver(stock, [receiver_name(number) for number in range(stock.receivers)], expected)
     what = (
         f"in a cluster, {stock.modes} modes, {found.groups} groups, by cost (from {found.threshold:.0%} on)"
     )

@@ -9,17 +9,18 @@ from __future__ import annotations
 import contextlib
 import multiprocessing
 import time
+import zlib
 from collections.abc import Iterator, Sequence
 from multiprocessing.connection import Connection
 from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.benchmarks.cluster_level import expressions
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX
 
@@ -77,13 +78,18 @@ class Part(NamedTuple):
     owners: list[str]
 
 
+def _checksum(event_index: int, owner: str) -> int:
+    return zlib.crc32(f"{event_index} {owner}".encode())
+
+
 def receive(part: Part, pipe: Connection) -> None:
     """Listen, and tell the number of notifications so far whenever the pipe asks, until it closes."""
-    counts = [0, 0]
+    counts = [0, 0, 0]
 
     def take(notification: Notification) -> None:
         counts[0] += 1
         counts[1] += notification.dropped
+        counts[2] += _checksum(notification.event_index, notification.owner)
 
     with contextlib.suppress(EOFError, OSError), Client(part.data_dir, timeout_s=WAIT_S_MAX) as client:
         for owner in part.owners:
@@ -102,15 +108,14 @@ class Listening:
     def __init__(self, pipes: Sequence[Connection]) -> None:
         self._pipes = pipes
 
-    def counts(self) -> tuple[int, int]:
-        """Return how many notifications they have had, and how many they were told are lost."""
+    def counts(self) -> list[int]:
+        """Return the notifications received, those reported lost, and the sum of their checksums."""
         for pipe in self._pipes:
             pipe.send(True)
-        told = [_answer(pipe) for pipe in self._pipes]
-        return sum(one[0] for one in told), sum(one[1] for one in told)
+        return [sum(column) for column in zip(*map(_answer, self._pipes), strict=True)]
 
-    def wait_for(self, count: int) -> None:
-        """Wait until they have had so many notifications, all of them and each once."""
+    def wait_for(self, count: int, checksum: int) -> None:
+        """Wait for `count` notifications in all, and check that the right owners received them."""
         end_s = time.monotonic() + WAIT_S_MAX
         while (found := self.counts())[0] < count:
             if time.monotonic() > end_s:
@@ -118,6 +123,8 @@ class Listening:
             time.sleep(WAITING_S)
         if found[0] > count:
             raise AssertionError(f"{found[0]} notifications instead of {count}")
+        if found[2] != checksum:
+            raise AssertionError("the wrong owners were notified")
 
 
 def _answer(pipe: Connection) -> Any:
@@ -169,7 +176,7 @@ def load(client: Client, stock: Stock, names: Sequence[str]) -> None:
                 raise made
 
 
-def deliver(stock: Stock, names: Sequence[str], interested: I8) -> Delivered:
+def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_]) -> Delivered:
     """Publish events after the sampled ones to a cluster whose listeners are in groups.
 
     Parameters
@@ -177,10 +184,10 @@ def deliver(stock: Stock, names: Sequence[str], interested: I8) -> Delivered:
     stock : Stock
     names : sequence of str
         Owners, by receiver.
-    interested : int64[events]
-        How many are to be told of each event.
+    interested : bool[events, receivers]
+        Who must be notified of each event.
     """
-    expected = np.cumsum(interested)
+    expected, checksum = np.cumsum(interested.sum(axis=1)), 0
     with (
         Cluster(pin=False, retune_interval_s=3_600.0) as cluster,
         cluster.client(timeout_s=WAIT_S_MAX) as client,
@@ -195,7 +202,8 @@ def deliver(stock: Stock, names: Sequence[str], interested: I8) -> Delivered:
             for first in range(0, len(interested), BATCH_EVENTS):
                 last = min(first + BATCH_EVENTS, len(interested))
                 _publish(client, stock, SAMPLE_EVENTS_MAX + first, last - first, BATCH_EVENTS)
-                heard.wait_for(int(expected[last - 1]))
+                checksum += sum(_checksum(at, names[to]) for at, to in np.argwhere(interested[first:last]))
+                heard.wait_for(int(expected[last - 1]), checksum)
             after = client.status()["multicast"]
             spent = {name: after[name] - before[name] for name in before if isinstance(before[name], int)}
             if after["generation"] != before["generation"]:

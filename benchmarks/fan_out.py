@@ -72,6 +72,8 @@ class Heard:
 
     def __call__(self, notification: Notification) -> None:
         """Take one."""
+        if notification.ids != (notification.owner,):  # each owner has one subscription, named after it
+            raise RuntimeError(f"{notification.owner} was notified of {notification.ids}")
         number = notification.event["number"]
         self.count += 1
         self.dropped += notification.dropped

@@ -12,6 +12,7 @@ the time counts from the start of its process until a client has the first answe
 from __future__ import annotations
 
 import argparse
+import statistics
 import sys
 import time
 from collections.abc import Callable
@@ -94,12 +95,12 @@ def measure(workload: str, subscriptions: int, seed: int = 1) -> dict[str, list[
 
 
 def figures_of(found: dict[str, list[float]], workload: str, subscriptions: int, seed: int) -> list[Figure]:
-    """Return the longest of each kind of restart."""
+    """Return the median and range of each kind of restart."""
     target = TARGET if subscriptions >= 1_000_000 else ""
     return [
         Figure(
             KINDS[kind],
-            max(seconds),
+            statistics.median(seconds),
             "s",
             target,
             f"{min(seconds):.3g} to {max(seconds):.3g}" if len(seconds) > 1 else "",
