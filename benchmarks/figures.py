@@ -21,10 +21,10 @@ END = "<!-- /figures -->"
 _BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (
     ROOT / "README.md",
-    ROOT / "docs" / "benchmarks.md",
-    ROOT / "docs" / "reliability.md",
-    ROOT / "docs" / "pipeline.md",
-    ROOT / "docs" / "papers.md",
+    ROOT / "docs" / "performance.md",
+    ROOT / "docs" / "operations" / "reliability.md",
+    ROOT / "docs" / "guides" / "spark.md",
+    ROOT / "docs" / "papers" / "README.md",
     ROOT / "docs" / "adr" / "0012-needles-in-one-pass.md",
 )
 RIVALS = ("scan", "counting", "propagation", "propagation+prefetch", "duckdb", "mokaccino")

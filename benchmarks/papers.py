@@ -4,8 +4,8 @@
 
 Each experiment runs in a process of its own, so that none meets the memory of another. With ``--keep`` its
 CSV goes to ``benchmarks/results/papers/`` and its verdicts, with the machine and the commit, to
-``benchmarks/results/claims.csv``, in place of earlier ones on the same claims. `docs/papers.md` is made of
-that.
+``benchmarks/results/claims.csv``, in place of earlier ones on the same claims. `docs/papers/README.md` is
+made of that.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Draw the plots of ``docs/benchmarks.md`` from the CSV: time and memory against size, drift against time.
+"""Draw the plots of ``docs/performance.md`` from the CSV: time and memory against size, drift against time.
 
     python -m pubsub_cluster.benchmarks.plots
 

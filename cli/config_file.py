@@ -146,7 +146,7 @@ def _declared(body: Any, place: str) -> Schema:
             f"{place}: {error.condition}",
             seen=error.seen,
             limit=error.limit,
-            remedy=error.remedy or "The format, with examples: docs/configuration.md.",
+            remedy=error.remedy or "The format, with examples: docs/reference/configuration.md.",
         ) from error
 
 

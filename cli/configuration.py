@@ -1,4 +1,4 @@
-"""Generate ``docs/configuration.md`` from the settings themselves.
+"""Generate ``docs/reference/configuration.md`` from the settings themselves.
 
 Run ``python -m pubsub_cluster.cli.configuration`` to write the page, with ``--check`` to compare it: the exit
 code is then 1 when the page is stale. Names, defaults and meanings come from the dataclasses `ClusterConfig`
@@ -21,7 +21,7 @@ from pubsub_cluster.coordinator.config import WORKERS_MAX, ClusterConfig
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"
 OPTIONS: Final = {
     "data_dir": "--data",
     "shards": "--shards",
@@ -202,10 +202,10 @@ is a table `[schema]` of the configuration, or a JSON file that `--schema FILE` 
 | `unique` | an attribute | an event has at most one value, more are refused. Default: false |
 | `domains` | the schema | a list of `name`, `domain`, `values`, `ordered`; an attribute may name one |
 | `types` | the schema | a list of event types, maybe empty; it makes the schema closed. Default: no types |
-| `name`, `attributes` | an [event type](semantics.md#event-types) | its name; a list of attributes |
+| `name`, `attributes` | an [event type](../semantics.md#event-types) | its name; a list of attributes |
 | `name`, `optional`, `multiple` | an attribute of a type | the last two are false without being said |
 
-One attribute of each domain (what the domains mean: [semantics.md](semantics.md#domains); the expressions:
+One attribute of each domain (what the domains mean: [semantics.md](../semantics.md#domains); the expressions:
 [language.md](language.md)):
 """
 

@@ -1,4 +1,4 @@
-"""Generate ``docs/cli-reference.md`` from the commands themselves.
+"""Generate ``docs/reference/cli.md`` from the commands themselves.
 
 Run ``python -m pubsub_cluster.cli.reference`` to write the page, with ``--check`` to compare it: the exit
 code is then 1 when the page is stale. The page is made from the commands' own
@@ -17,7 +17,7 @@ import click
 
 from pubsub_cluster.cli.main import cli
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "cli-reference.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "cli.md"
 PROGRAM = "pubsub-cluster"
 INTRODUCTION = """# Command reference
 

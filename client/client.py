@@ -226,9 +226,9 @@ class Client:
         any other call that waits. What it raises, that call raises; it may use the client.
 
         With `durable`, a name, the owner's notifications are kept from the first such call on, whether or not
-        anybody listens, until they are acknowledged (`docs/delivery.md`): each comes at least once, over
-        disconnections and restarts. `DurableListener` acknowledges one when the next is asked for (or when
-        `on_notification` has returned), or else `by_hand`; `window` are sent unacknowledged. Of several
+        anybody listens, until they are acknowledged (`docs/guides/delivery.md`): each comes at least once,
+        over disconnections and restarts. `DurableListener` acknowledges one when the next is asked for (or
+        when `on_notification` has returned), or else `by_hand`; `window` are sent unacknowledged. Of several
         connections under one name the latest has them.
         """
         check_owner(owner)

@@ -2,7 +2,7 @@
 //
 // SOCKET is the path of the cluster's client socket (`pubsub-cluster status` shows it after `ipc://`). The
 // program subscribes as `nora`, listens, publishes two quotes and prints what it is told. On the socket it speaks
-// ZMTP 3.0 (rfc.zeromq.org/spec/23), and in its messages the protocol of docs/protocol.md.
+// ZMTP 3.0 (rfc.zeromq.org/spec/23), and in its messages the protocol of docs/reference/protocol.md.
 import { connect } from "node:net";
 import { randomUUID } from "node:crypto";
 

@@ -1,9 +1,9 @@
 """The wire protocol between clients and the coordinator: frames, ops and header fields, without sockets.
 
 A message is a list of frames: the magic ``PSC1``, a JSON header, then raw buffers that the header
-describes. `docs/protocol.md` is the reference for other languages; the tables below are its counterpart
-in code, and a test holds the two together. Both sides build and take apart every message here, so that
-neither can understand the frames differently from the other.
+describes. `docs/reference/protocol.md` is the reference for other languages; the tables below are its
+counterpart in code, and a test holds the two together. Both sides build and take apart every message here, so
+that neither can understand the frames differently from the other.
 
 Rules: a header is one JSON object; a field that an op does not know is refused, never ignored; a message
 that is not ours is a `ProtocolError`, whatever its bytes are.

@@ -1,4 +1,4 @@
-"""Write `docs/shm-layout.md` from the table of columns, or check that it is up to date."""
+"""Write `docs/internals/shared-memory.md` from the table of columns, or check that it is up to date."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from pubsub_cluster.shm.segments.column_plan import length_symbols
 from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES, Column
 
-PAGE_PATH = Path(__file__).resolve().parents[1] / "docs" / "shm-layout.md"
+PAGE_PATH = Path(__file__).resolve().parents[1] / "docs" / "internals" / "shared-memory.md"
 
 _HEAD = """# What lies where in shared memory
 

@@ -1,4 +1,4 @@
-"""The examples of `docs/engine.md` print what their comments say."""
+"""The examples of `docs/guides/embedding.md` print what their comments say."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from pubsub_cluster import Engine
 
-PAGE = Path(__file__).parent.parent / "docs" / "engine.md"
+PAGE = Path(__file__).parent.parent / "docs" / "guides" / "embedding.md"
 
 
 def test_the_examples(

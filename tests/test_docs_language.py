@@ -1,4 +1,4 @@
-"""Every row of the operator table in `docs/language.md` means the same in its three forms."""
+"""Every row of the operator table in `docs/reference/language.md` means the same in its three forms."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pubsub_cluster.language.expression import And, Atom, Expression, Operator, 
 from pubsub_cluster.language.syntax.python_form import any_attribute, attr, to_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
 
-PAGE = Path(__file__).parent.parent / "docs" / "language.md"
+PAGE = Path(__file__).parent.parent / "docs" / "reference" / "language.md"
 NAMES = {"attr": attr, "any_attribute": any_attribute, "And": And, "Or": Or, "math": math}
 
 

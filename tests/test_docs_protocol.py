@@ -1,4 +1,4 @@
-"""docs/protocol.md says what the code does: ops, fields, error codes, limits, and an example that runs."""
+"""docs/reference/protocol.md matches the code: ops, fields, error codes, limits and the example."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pubsub_cluster.protocol import multipart as together
 from pubsub_cluster.protocol import paths
 from pubsub_cluster.protocol.batch.validation import COLUMN_TYPES, FORMATS
 
-PAGE = (Path(__file__).parent.parent / "docs" / "protocol.md").read_text()
+PAGE = (Path(__file__).parent.parent / "docs" / "reference" / "protocol.md").read_text()
 
 
 def section(title: str) -> str:
@@ -131,7 +131,7 @@ def test_the_example_runs(tmp_data_dir: Path) -> None:
     with FakeCluster(tmp_data_dir) as cluster:
         scope: dict[str, Any] = {"ENDPOINT": cluster.endpoint}
         try:
-            exec(compile(code, "docs/protocol.md", "exec"), scope)
+            exec(compile(code, "docs/reference/protocol.md", "exec"), scope)
         finally:
             scope["socket"].close(linger=0)
             zmq.Context.instance().term()

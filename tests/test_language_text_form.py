@@ -312,7 +312,7 @@ def test_limits() -> None:
         ('a = "say ""x"""', "not doubled"),
         ("a roughly 1", "Operators: = != < <="),
         ('a PREFX "1"', "Did you mean PREFIX? Operators"),
-        ("a", "docs/language.md"),
+        ("a", "docs/reference/language.md"),
         ("a IN (LAX)", 'in quotes: "LAX"'),
     ],
 )

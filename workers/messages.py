@@ -2,7 +2,7 @@
 
 Bulk data never travels here: a task names a chunk of the batch slab, a page names a result slot.
 Each message is complete in itself, so a restarted worker needs no history. The segment that a message
-names is complete before the message is sent (docs/ARCHITECTURE.md, memory contract).
+names is complete before the message is sent (docs/internals/architecture.md, memory contract).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Compare Engine and a cluster with event-ruler and quamina; docs/benchmarks.md describes the method."""
+"""Compare Engine and a cluster with event-ruler and quamina; docs/performance.md describes the method."""
 
 from __future__ import annotations
 

@@ -31,7 +31,8 @@ def precompile(engines: tuple[str, ...], as_json: bool) -> None:
       PUBSUB_CLUSTER_CACHE=/opt/pubsub-cache pubsub-cluster precompile
 
     The code is specific to this CPU model. For an image that runs on other x86 machines, set
-    NUMBA_CPU_NAME=x86-64-v3 and NUMBA_CPU_FEATURES="" both here and at run time: docs/first-use.md.
+    NUMBA_CPU_NAME=x86-64-v3 and NUMBA_CPU_FEATURES="" both here and at run time:
+    docs/operations/precompile.md.
     """
     from pubsub_cluster.workers.precompile import precompile as fill_cache
 

@@ -127,8 +127,8 @@ def start(
       [limits]
       events_per_batch_max = 10000
 
-    All settings, and the schema file: docs/configuration.md. Where systemd or the like starts a coordinator
-    again, --supervise is not needed: docs/operating.md.
+    All settings, and the schema file: docs/reference/configuration.md. Where systemd or the like starts a
+    coordinator again, --supervise is not needed: docs/operations/deploy.md.
     """
     from pubsub_cluster.cli.config_file import cluster_config, read_settings
     from pubsub_cluster.language.errors import StartError

@@ -187,7 +187,7 @@ def load(
     is the subscription's; its title, level and tags are the metadata. A rule that cannot be expressed is
     named with its reason, and never loaded half. The events have to be normalised before they are published
     (pubsub_cluster.sigma_rules.events). A dry run needs no cluster; it prints what would become of every rule
-    and what it is expected to cost per event, the dearest first (docs/sigma.md, what a rule costs).
+    and what it is expected to cost per event, the dearest first (docs/guides/sigma.md, what a rule costs).
 
     \b
     Example:

@@ -104,7 +104,7 @@ def _note_costs(priced: Sequence[tuple[Rule, float | None]], event_count: int) -
     costs = [cost or 0.0 for _, cost in priced]
     note(
         f"Expected cost: {sum(costs):,.1f} ns per event for all rules, {sum(costs[:DEAR_RULES]):,.1f} of it "
-        f"for the first {DEAR_RULES}, beside the search for texts that all share (docs/sigma.md)."
+        f"for the first {DEAR_RULES}, beside the search for texts that all share (docs/guides/sigma.md)."
     )
     if event_count:
         note(f"Statistics: an even sample of {counted(event_count, 'event')} of --sample.")

@@ -52,7 +52,7 @@ def subscribe(
     It is durable, and every later event is matched against it, when this command returns. Earlier events that
     match and are still valid (`publish --valid-until`) are printed, one per line. EXPRESSION is in text form,
     or in JSON form when it begins with a brace. Instants are RFC 3339 text or microseconds since the
-    epoch. The language is on one page: docs/language.md.
+    epoch. The language is on one page: docs/reference/language.md.
 
     \b
     Example:

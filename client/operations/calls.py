@@ -3,7 +3,7 @@
 `Client` runs them as plain calls, `AsyncClient` has them as they are. Each waits at most `timeout_s`,
 survives a lost connection and a restarted coordinator by itself, and raises the errors of
 `pubsub_cluster.language.errors`. Requests carry ids that stay the same when they are sent again, so that a
-repeat is never carried out twice (`docs/protocol.md`, sending again).
+repeat is never carried out twice (`docs/reference/protocol.md`, sending again).
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted, 
 
 OPERATORS_TEXT: Final = (
     "Operators: = != < <= > >= IN NOT IN BETWEEN EXISTS NOT EXISTS PREFIX SUFFIX CONTAINS LIKE MATCHES UNDER "
-    "IN_NETWORK (docs/language.md)."
+    "IN_NETWORK (docs/reference/language.md)."
 )
 _COMPARISONS: Final = frozenset({"=", "!=", "<>", "<", "<=", ">", ">="})
 _CONSTANT_WORDS: Final = frozenset({"TRUE", "FALSE", "INF"})

@@ -2,7 +2,8 @@
 
 A batch's id is made of the job, the partition, the row it begins with and its content. A task that is tried
 again publishes the same ids, and the cluster answers from what it remembers: the last 4,096 answers of its
-coordinator's life (`docs/protocol.md`, sending again). So events are matched at least once, and once where
+coordinator's life (`docs/reference/protocol.md`, sending again). So events are matched at least once, and
+once where
 
 - the repeated task gets the same rows in the same order. Where it does not (a shuffle may change it), its
   batches have other content and other ids: no event is lost for that, and some are matched again;

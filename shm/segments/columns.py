@@ -9,8 +9,8 @@ change.
     | stamp 64 bytes | lengths int64[symbols] | column | column | ...
     | stamp 64 bytes | lengths int64[symbols] | cell 0: columns | cell 1: columns | ...
 
-`docs/shm-layout.md` is generated from this table by ``python -m pubsub_cluster.shm.columns`` (``--check``
-compares). To add a column, add a line; to add a symbol, use it.
+`docs/internals/shared-memory.md` is generated from this table by ``python -m pubsub_cluster.shm.columns``
+(``--check`` compares). To add a column, add a line; to add a symbol, use it.
 """
 
 from __future__ import annotations

@@ -354,7 +354,7 @@ def _judge(processes: Receivers, threads: list[Publisher], outcome: Outcome) -> 
 
 
 def figures_of(outcome: Outcome) -> list[record.Figure]:
-    """Return what ``docs/reliability.md`` shows of a run."""
+    """Return what ``docs/operations/reliability.md`` shows of a run."""
 
     def figure(name: str, value: float, unit: str = "", target: str = "") -> record.Figure:
         return record.Figure(name, value, unit, target, seed=outcome.seed, workload="durable")

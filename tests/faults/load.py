@@ -1,7 +1,8 @@
 """Load on a cluster that is being killed: threads that publish, change subscriptions and listen.
 
-None of them knows of the kills. What a thread cannot explain by the promises of `docs/protocol.md` (sending
-again) is a breach; what it is told goes to the model, whose `judge` compares it with the naive matcher.
+None of them knows of the kills. What a thread cannot explain by the promises of `docs/reference/protocol.md`
+(sending again) is a breach; what it is told goes to the model, whose `judge` compares it with the naive
+matcher.
 """
 
 from __future__ import annotations
@@ -403,7 +404,7 @@ class Load:
 
 
 def _done_before(op: Op, error: PubSubError, crossed_lives: bool) -> bool:
-    """Say whether a refusal only tells that the first of two sendings was carried out (docs/protocol.md)."""
+    """Say whether a refusal only means that the first attempt of a retried request succeeded."""
     told = {Op.SUBSCRIBE: DuplicateIdError, Op.UNSUBSCRIBE: UnknownIdError}.get(op)
     return crossed_lives and told is not None and isinstance(error, told)
 
