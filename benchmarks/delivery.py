@@ -26,9 +26,9 @@ from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.coordinator.delivery.multicast.calibration_process import measure_costs
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, Rule, decide
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, MulticastRule, decide
 from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.notifications.notifications import Told
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
@@ -56,10 +56,10 @@ class Heard(NamedTuple):
         found: I8 = self.is_interested.sum(axis=1, dtype=np.int64)
         return found
 
-    def told(self) -> Told:
+    def told(self) -> NotificationBatch:
         """Return it as a publication tells it, without the matches."""
         event, number = np.nonzero(self.is_interested)
-        return Told(
+        return NotificationBatch(
             event,
             number.astype(np.int32),
             np.zeros(len(event), np.uint64),
@@ -161,7 +161,7 @@ class Account(NamedTuple):
     unicasts: int
 
 
-def account(told: Told, members: Members, way: I4) -> Account:
+def account(told: NotificationBatch, members: Members, way: I4) -> Account:
     """Return what the ways of ``told.events`` come to."""
     chosen = told.of_entries(way)
     goes_with = members.holds(chosen, told.number)
@@ -179,7 +179,7 @@ class Outcome(NamedTuple):
     wasted: float
 
     @classmethod
-    def of(cls, told: Told, found: Account) -> Outcome:
+    def of(cls, told: NotificationBatch, found: Account) -> Outcome:
         """Return what an account comes to."""
         records, receipts, wasted = (int(one.sum()) for one in found[:3])
         return cls((found.unicasts + records) / len(told.event), wasted / (found.unicasts + receipts))
@@ -196,7 +196,9 @@ def _figure(stock: Stock, name: str, value: float, unit: str, target: str = "") 
     return Figure(name, value, unit, target, "", stock.seed, "STOCK", stock.subscriptions)
 
 
-def outcome(groups: Groups, stock: Stock, told: Told, events: int, rule: Rule) -> Outcome:
+def outcome(
+    groups: Groups, stock: Stock, told: NotificationBatch, events: int, rule: MulticastRule
+) -> Outcome:
     """Let the distribution method decide on events after the sampled ones."""
     formed = groups.built.formed.groups
     cell = formed.grid.locate(stock.events(events, SAMPLE_EVENTS_MAX).raw())[told.events]
@@ -205,7 +207,7 @@ def outcome(groups: Groups, stock: Stock, told: Told, events: int, rule: Rule) -
     return Outcome.of(told, account(told, groups.members, way))
 
 
-def offline(stock: Stock, rule: Rule) -> list[Figure]:
+def offline(stock: Stock, rule: MulticastRule) -> list[Figure]:
     """Form groups and decide, without a cluster: by cost, and by some thresholds."""
     heard = interested(stock, SAMPLE_EVENTS_MAX, EVENTS)
     told = heard.told()
@@ -260,8 +262,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     figures = [Figure(name, cost / 1e3, "us") for name, cost in zip(names, costs, strict=True)]
     _print(figures)
     for modes in MODES:
-        figures += offline(replace(stock, modes=modes), Rule(None, costs))
-    figures += offline(replace(stock, narrowing=NARROWING, fraction_bits=8), Rule(None, costs))
+        figures += offline(replace(stock, modes=modes), MulticastRule(None, costs))
+    figures += offline(replace(stock, narrowing=NARROWING, fraction_bits=8), MulticastRule(None, costs))
     if not options.offline:
         figures += in_a_cluster(stock)
     if options.keep:

@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from pubsub_cluster.system.process import SHORT_TURN_US, take_turns
+from pubsub_cluster.system.process import SHORT_SLICE_US, set_time_slice
 
 PAGES = 1_024
 JOIN_S = 10.0
@@ -43,7 +43,7 @@ class Disk:
 
 def write(folder: str, every_s: float, pipe: Connection) -> None:
     """Make a page durable every so often; tell what each took when asked to, leave when left alone."""
-    take_turns(SHORT_TURN_US)
+    set_time_slice(SHORT_SLICE_US)
     took_s: list[float] = []
     with contextlib.suppress(EOFError, BrokenPipeError), tempfile.TemporaryFile(dir=folder) as file:
         file.write(bytes(PAGES * mmap.PAGESIZE))

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.record import range_of
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.system.memory import release_memory
 
 Answer = Callable[[], I8]
 """Returns a pass's checksum for each event. Deferred, so that computing it is not timed."""
@@ -38,7 +38,7 @@ class PeakMemory:
     taken_bytes: int | None = None
 
     def __enter__(self) -> PeakMemory:
-        give_back_memory()
+        release_memory()
         try:
             _CLEAR_REFS.write_text("5")
             self._before_bytes = _status_bytes("VmRSS")

@@ -31,7 +31,7 @@ from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.suite import CSV, FIGURE, TARGETS, UNIT
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.language.subscription import DEFAULT_OWNER
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
@@ -44,7 +44,7 @@ SHAPE: dict[str, Any] = {"shards": 1, "replicas": 2, "retune_interval_s": RETUNE
 
 def write_changes(data_dir: Path, rules: Rules) -> None:
     """Write a change table that makes all subscriptions."""
-    store = ChangeStore(data_dir, "normal")
+    store = ChangeLog(data_dir, "normal")
     store.start()
     try:
         waiting = 0
@@ -65,7 +65,7 @@ def _change(number: int, item: dict[str, Any]) -> Change:
     return Change(number, SUBSCRIBE, number, item["id"], DEFAULT_OWNER, expression, None, None)
 
 
-def _checked(store: ChangeStore) -> list[Any]:
+def _checked(store: ChangeLog) -> list[Any]:
     reports = store.poll()
     for report in reports:
         if report.error is not None:

@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from pubsub_cluster.system.process import SHORT_TURN_US, pin_to, take_turns
+from pubsub_cluster.system.process import SHORT_SLICE_US, pin_to, set_time_slice
 
 WAKES_EVERY_S = 0.002
 WAKES_PER_LOOK = 32  # at the pipe, which takes longer than to wake: it would be missing where it is measured
@@ -48,7 +48,7 @@ def watch(cpu: int, pipe: Connection) -> None:
     try:
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     except PermissionError:
-        take_turns(SHORT_TURN_US)
+        set_time_slice(SHORT_SLICE_US)
     longest_s, woke_s = 0.0, time.monotonic()
     with contextlib.suppress(EOFError, BrokenPipeError):
         for wakes in itertools.count():

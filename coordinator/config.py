@@ -17,8 +17,10 @@ from pubsub_cluster.system.entry_points import engine_plugin
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
 DOUBLINGS_MAX = 16  # of a pause after failures: a float has no 2**1024, and an hour of them comes that far
-EVENTS_PER_BATCH_MOST = 1 << 20  # `coordinator.notifications.shard_merge` orders (event, handle) in 64 bits
-LEAST: dict[str, float] = {
+EVENTS_PER_BATCH_CEILING = (
+    1 << 20
+)  # `coordinator.notifications.shard_merge` orders (event, handle) in 64 bits
+MINIMUMS: dict[str, float] = {
     "slab_chunks": 2,
     "result_slot_bytes": 4_096,
     "retune_interval_s": 0.0,
@@ -33,7 +35,7 @@ LEAST: dict[str, float] = {
     "broadcast_ring_bytes": 1 << 16,
     "durable_receivers_max": 0,
 }
-MOST: dict[str, float] = {"self_check_rows": 10_000}  # a check takes the tuner from its other work
+MAXIMUMS: dict[str, float] = {"self_check_rows": 10_000}  # a check takes the tuner from its other work
 DURABILITIES = ("full", "normal")
 
 
@@ -145,13 +147,13 @@ class ClusterConfig:
         if self.listen is not None:
             _check_listen(self.listen)
         self._check_engine()
-        for name in LEAST:
+        for name in MINIMUMS:
             check_bounds(name, getattr(self, name))
-        if self.limits.events_per_batch_max > EVENTS_PER_BATCH_MOST:
+        if self.limits.events_per_batch_max > EVENTS_PER_BATCH_CEILING:
             raise StartError(
                 "the setting `limits.events_per_batch_max` is too large",
                 seen=self.limits.events_per_batch_max,
-                limit=EVENTS_PER_BATCH_MOST,
+                limit=EVENTS_PER_BATCH_CEILING,
             )
         for name in Limits.__dataclass_fields__:
             check_bounds(f"limits.{name}", getattr(self.limits, name))
@@ -203,7 +205,7 @@ class ClusterConfig:
 
 def check_bounds(name: str, value: float, kind: type[PubSubError] = StartError) -> None:
     """Raise an error of a kind when a setting is smaller or larger than it may be."""
-    least, most = LEAST.get(name, 1), MOST.get(name)
+    least, most = MINIMUMS.get(name, 1), MAXIMUMS.get(name)
     if not value >= least:
         raise kind(f"the setting `{name}` is too small", seen=value, limit=f"at least {least:g}")
     if most is not None and value > most:

@@ -10,7 +10,7 @@ from typing import Any
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.server import AGAIN, Coordinator
-from pubsub_cluster.system.process import SHORT_TURN_US, on_stop, take_turns
+from pubsub_cluster.system.process import SHORT_SLICE_US, on_stop, set_time_slice
 
 
 def run_coordinator(
@@ -23,7 +23,7 @@ def run_coordinator(
     When a backup has been restored, the coordinator ends as on a stop and another one begins with what is
     durable then; clients see a restart. Parameters and errors are those of `Coordinator`.
     """
-    take_turns(SHORT_TURN_US)  # before there are any other threads
+    set_time_slice(SHORT_SLICE_US)  # before there are any other threads
     lives: list[Coordinator] = []  # the present one
     is_stopped = False
 

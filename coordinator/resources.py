@@ -132,14 +132,14 @@ class Resources:
             self.owner, config.slab_chunks, config.limits.batch_size_bytes_max, reserve=True
         )
         self.results: dict[int, ResultSlots] = {}
-        self.take_seats(config.workers)
+        self.allocate_worker_slots(config.workers)
         names = COORDINATOR_COUNTERS + WORKER_COUNTERS
         self.counters = CounterSegment.create(self.owner, names, WORKERS_MAX + 1)
         self.count = self.counters.writer(0)
         self._write_facts()
 
     @fault_point("seat.take")
-    def take_seats(self, count: int) -> list[int]:
+    def allocate_worker_slots(self, count: int) -> list[int]:
         """Return so many indices for new workers; each has its result slots.
 
         Raises
@@ -166,12 +166,12 @@ class Resources:
                 self._next_segment += 1
         except SegmentError:
             for idx in seats:
-                self.give_seat(idx)
+                self.release_worker_slot(idx)
             raise
         return seats
 
     @fault_point("seat.give")
-    def give_seat(self, worker_idx: int) -> None:
+    def release_worker_slot(self, worker_idx: int) -> None:
         """Take back what a worker had that is gone for good."""
         slots = self.results.pop(worker_idx, None)
         if slots is not None:

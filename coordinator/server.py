@@ -18,24 +18,24 @@ from collections.abc import Callable
 from typing import Any
 
 from pubsub_cluster.coordinator.config import ClusterConfig, allowed_cpus
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
-from pubsub_cluster.coordinator.delivery.durable.service import DurableDesk
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupDesk
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
-from pubsub_cluster.coordinator.events.batches import BatchDesk
-from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.events.batches import BatchService
+from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.listen import ListenHandler
-from pubsub_cluster.coordinator.handlers.publish import PublishDesk
+from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.resize import resize
 from pubsub_cluster.coordinator.handlers.schema import SchemaHandler
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting, matching_status
-from pubsub_cluster.coordinator.handlers.subscribe import ChangeAnswers
+from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
 from pubsub_cluster.coordinator.handlers.tune import TuneHandler
-from pubsub_cluster.coordinator.maintenance.jobs import Job, KeeperDesk
+from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store, prebuilt_layout
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.notifications.shard_merge import ShardPage
@@ -49,13 +49,13 @@ from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
-from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyWindow, defect
-from pubsub_cluster.coordinator.tuning.layout_builds import BuildingDesk
+from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, defect
+from pubsub_cluster.coordinator.tuning.layout_builds import LayoutBuildService
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
-from pubsub_cluster.coordinator.tuning.rebuild_policy import FoldPolicy
+from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
-from pubsub_cluster.coordinator.tuning.settings import Knobs
-from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S, TunerDesk
+from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
+from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S, TunerState
 from pubsub_cluster.language.errors import BusyError, PubSubError, error_from_dict
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
@@ -128,25 +128,25 @@ class Coordinator:
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
         self.layouts = LayoutReports()
-        self.tuner = TunerDesk(resources.owner, FoldPolicy(config.retune_interval_s))
+        self.tuner = TunerState(resources.owner, RebuildPolicy(config.retune_interval_s))
         self.self_check = SelfCheck(config.self_check_rows)
-        self.window = ReplyWindow()
+        self.window = ReplyCache()
         self.refusals = RefusalLog()
         self.frontend = Frontend(resources.client_endpoints, config.limits)
         self.backend = Backend(resources.worker_endpoint, allowed_cpus() if config.pin else [])
         self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
-        self.delivery = DeliveryDesk(self.frontend.offer, self.multicast)
+        self.delivery = Dispatcher(self.frontend.offer, self.multicast)
         heard = self.delivery.listeners, self.multicast.membership
-        self.groups = GroupDesk(resources.owner, *heard, config.schema, config.limits)
+        self.groups = GroupManager(resources.owner, *heard, config.schema, config.limits)
         clock = Clock(config.injected_clock, self.store.marks)
         self.matched = MatchCounters(lambda: self.registry.next_handle)
-        self.batches = BatchDesk(config, resources.slab, self.delivery, self.groups, self.matched, clock)
-        self.retained = RetainedDesk(config, self.backend, self.batches.now_us)
+        self.batches = BatchService(config, resources.slab, self.delivery, self.groups, self.matched, clock)
+        self.retained = RetainedService(config, self.backend, self.batches.now_us)
         self._open_background_work(given_schema)
         self._open_handlers()
 
     def _open_background_work(self, given_schema: Schema) -> None:
-        self.knobs = Knobs(
+        self.knobs = RuntimeSettings(
             config=self.config,
             backend=self.backend,
             tuner=self.tuner,
@@ -155,7 +155,7 @@ class Coordinator:
             groups=self.groups,
             data_dir=self.resources.data_dir,
         )
-        self.building = BuildingDesk(
+        self.building = LayoutBuildService(
             resources=self.resources,
             backend=self.backend,
             scheduler=self.scheduler,
@@ -168,7 +168,7 @@ class Coordinator:
             carry_out=self.carry_out,
             is_publishing=self._is_publishing,
         )
-        self.keeper = KeeperDesk(
+        self.keeper = MaintenanceService(
             config=self.config,
             resources=self.resources,
             store=self.store,
@@ -182,7 +182,7 @@ class Coordinator:
 
     def _open_handlers(self) -> None:
         resources, config = self.resources, self.config
-        self.publishing = PublishDesk(
+        self.publishing = PublishHandler(
             resources=self.resources,
             frontend=self.frontend,
             window=self.window,
@@ -196,16 +196,16 @@ class Coordinator:
             carry_out=self.carry_out,
             release_chunk=self.building.sample_or_release,
         )
-        self.durable = self.delivery.durable = DurableDesk(
+        self.durable = self.delivery.durable = DurableService(
             OutboxStore(resources.data_dir, config.durability),
-            Bounds.of(config),
+            OutboxQuotas.of(config),
             self.delivery.keep,
             self.delivery.pushed,
             self.frontend.offer,
             self.frontend.send,
             self.publishing.kept,
         )
-        self.change_answers = ChangeAnswers(
+        self.change_answers = ChangeHandler(
             resources=self.resources,
             frontend=self.frontend,
             window=self.window,
@@ -539,7 +539,7 @@ class Coordinator:
                     self.backend.kill(worker_idx)
                 case todo.WorkerGone(worker_idx):
                     self.backend.forget(worker_idx)
-                    self.resources.give_seat(worker_idx)
+                    self.resources.release_worker_slot(worker_idx)
                 case todo.Resized(shards, replicas):
                     extra = event("resized", shards=shards, replicas=replicas)
                     log.info("resized to %d shards x %d replicas", shards, replicas, extra=extra)

@@ -26,7 +26,7 @@ from pubsub_cluster.system.process import on_stop
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
-QUIET_LIFE_S = 30.0  # one that lived so long is not part of a series
+STABLE_UPTIME_S = 30.0  # one that lived so long is not part of a series
 POLL_S = 0.05
 log = logging.getLogger("pubsub_cluster.supervisor")
 
@@ -65,7 +65,7 @@ class Supervisor:
                 return status
             is_first = False
             lived_s = time.monotonic() - started_s
-            quick_ends = quick_ends + 1 if lived_s < QUIET_LIFE_S else 1
+            quick_ends = quick_ends + 1 if lived_s < STABLE_UPTIME_S else 1
             again_s = pause_s(quick_ends)
             log.warning(
                 "the coordinator ended %s after %.1f s and is started again in %.1f s",

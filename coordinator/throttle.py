@@ -15,7 +15,7 @@ REST_S_MAX = 0.01  # whatever a slice took: whoever waits for this work waits no
 RECENT_S = 1.0
 
 
-class Pace:
+class Throttle:
     """The pace of one kind of work.
 
     A burst is spread over a longer time than the same work where there is always more of it: everybody else

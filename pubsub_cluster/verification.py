@@ -22,7 +22,7 @@ import orjson
 from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
-from pubsub_cluster.coordinator.maintenance.task import KeeperTask
+from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
 from pubsub_cluster.language.compiler.from_json import Compiler
 from pubsub_cluster.language.compiler.normalise import normalise
@@ -50,7 +50,7 @@ BESIDE = {Operator.LT: -1, Operator.GT: 1}  # a number that fulfils the comparis
 class _Verification:
     """Counts, and the first few differences in words."""
 
-    def __init__(self, connection: sqlite3.Connection, task: KeeperTask) -> None:
+    def __init__(self, connection: sqlite3.Connection, task: MaintenanceTask) -> None:
         # First what the coordinator may exchange: reading the table takes long.
         self._reader = CatalogueReader.attach(task.catalogue)
         self._layout = attach_layout(task.layout) if task.layout else None
@@ -201,7 +201,7 @@ class _Verification:
         return expression_from_json(given, self._limits)
 
 
-def verify(task: KeeperTask) -> dict[str, Any]:
+def verify(task: MaintenanceTask) -> dict[str, Any]:
     """Compare; return the counts, and the first differences in words.
 
     Raises

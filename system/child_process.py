@@ -9,12 +9,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from pubsub_cluster.system import low_priority as gentle_start
+from pubsub_cluster.system import low_priority
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.system.process import GENTLE_NICENESS
+from pubsub_cluster.system.process import BACKGROUND_NICENESS
 
 STOP_GRACE_S = 2.0
-GENTLE_START = gentle_start.__file__
+LOW_PRIORITY_LAUNCHER = low_priority.__file__
 THREAD_COUNTS = ("NUMBA_NUM_THREADS", "OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS")
 """A library's further threads have the priority of the moment at which it was loaded, and wait for work at
 full speed: beside a build that gives way they would take a third of a processor from the workers."""
@@ -52,7 +52,7 @@ class Child:
             command, stdin=subprocess.DEVNULL, env=child_environment(), process_group=0
         )
         self.pid = self._process.pid
-        put_behind(self.pid, niceness)
+        lower_child_priority(self.pid, niceness)
         try:
             self.pidfd = os.pidfd_open(self.pid)
         except OSError:
@@ -83,11 +83,11 @@ class Child:
 def child_command(module: str, arguments: list[str], gently: bool) -> list[str]:
     """Return the command line of a child; `gently`: its imports run at low priority."""
     parent = str(os.getpid())
-    start = ["-S", GENTLE_START, str(GENTLE_NICENESS), parent] if gently else ["-m"]
+    start = ["-S", LOW_PRIORITY_LAUNCHER, str(BACKGROUND_NICENESS), parent] if gently else ["-m"]
     return [sys.executable, *start, module, *arguments, "--parent", parent]
 
 
-def put_behind(pid: int, niceness: int) -> None:
+def lower_child_priority(pid: int, niceness: int) -> None:
     """Let a process that was started just now be so far behind this one.
 
     By its own doing it would be too late: until an interpreter has come to its first line, it takes tens of

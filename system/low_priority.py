@@ -37,11 +37,11 @@ def _import_behind(niceness: int, parent_pid: int, module: str) -> None:
         site.main()  # where packages are
         from importlib import import_module
 
-        from pubsub_cluster.system.process import die_with, give_way
+        from pubsub_cluster.system.process import die_with, lower_priority
 
         if not die_with(parent_pid):  # what is to come may take long on a busy machine
             os._exit(3)
-        give_way(niceness)  # turns of the usual length, too
+        lower_priority(niceness)  # turns of the usual length, too
         import_module(module)
     except BaseException as error:
         _errors.append(error)

@@ -34,7 +34,7 @@ def keep_memory() -> None:
 def use_one_heap() -> None:
     """Have all threads take memory from the main heap; nothing where that is unknown.
 
-    By default a thread has a heap of its own, and `give_back_memory` returns what is free there but not its
+    By default a thread has a heap of its own, and `release_memory` returns what is free there but not its
     end: tens of megabytes after a large build. To be called before there is another thread, and where threads
     do not allocate at the same time.
     """
@@ -43,7 +43,7 @@ def use_one_heap() -> None:
         option(_M_ARENA_MAX, 1)
 
 
-def give_back_memory() -> None:
+def release_memory() -> None:
     """Return free pages of the heap to the system: a millisecond or more; nothing where that is unknown.
 
     numpy asks for large pages (2 MB) where it has a large array, and that stays with the addresses when the
@@ -101,7 +101,7 @@ def forget_pages(view: npt.NDArray[Any]) -> Iterator[None]:
             yield
 
 
-def give_back_code(library: str) -> None:
+def release_code_pages(library: str) -> None:
     """Let go of the pages of a library's machine code, which come back from its file when they are next used.
 
     Loading kernels touches some 50 MB of a compiler that nothing needs from then on. Pages of code are never

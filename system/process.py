@@ -19,10 +19,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import NoReturn, TypeVar
 
-SHORT_TURN_US = 100
-SYSTEM_TURN_US = 0
-BEHIND_NICENESS = 10  # a tenth of what the coordinator gets of a busy processor: a snapshot comes to an end
-GENTLE_NICENESS = 12  # a fifth of what a worker gets of a busy processor: enough to come to an end
+SHORT_SLICE_US = 100
+DEFAULT_SLICE_US = 0
+MAINTENANCE_NICENESS = (
+    10  # a tenth of what the coordinator gets of a busy processor: a snapshot comes to an end
+)
+BACKGROUND_NICENESS = 12  # a fifth of what a worker gets of a busy processor: enough to come to an end
 
 T = TypeVar("T")
 _PR_SET_PDEATHSIG = 1
@@ -65,7 +67,7 @@ def pin_to(cpu: int | None) -> int | None:
     return cpu
 
 
-def take_turns(turn_us: int) -> bool:
+def set_time_slice(turn_us: int) -> bool:
     """Ask for turns of this length on the processor, for this thread and those that it starts.
 
     A thread that wakes displaces one that takes longer turns. Otherwise it may wait for the end of that one's
@@ -89,9 +91,9 @@ def take_turns(turn_us: int) -> bool:
     return int(ctypes.CDLL(None, use_errno=True).syscall(number, 0, ctypes.c_char_p(wanted), 0)) == 0
 
 
-def give_way(niceness: int = GENTLE_NICENESS) -> None:
+def lower_priority(niceness: int = BACKGROUND_NICENESS) -> None:
     """Put this thread, and those that it starts, behind whatever else wants the processor, for good."""
-    take_turns(SYSTEM_TURN_US)  # a parent's may be short
+    set_time_slice(DEFAULT_SLICE_US)  # a parent's may be short
     nice = max(os.getpriority(os.PRIO_PROCESS, 0), niceness)
     os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), nice)
 
@@ -103,12 +105,12 @@ def gently(work: Callable[[], T]) -> T:
     so another thread does the work, while this one waits.
     """
 
-    def behind_others() -> T:
-        give_way()
+    def at_low_priority() -> T:
+        lower_priority()
         return work()
 
     with ThreadPoolExecutor(1, "gently") as thread:
-        return thread.submit(behind_others).result()
+        return thread.submit(at_low_priority).result()
 
 
 def leave(exit_code: int) -> NoReturn:
@@ -119,7 +121,7 @@ def leave(exit_code: int) -> NoReturn:
     """
     logging.shutdown()
     sys.stderr.flush()
-    give_way()
+    lower_priority()
     nice = os.getpriority(os.PRIO_PROCESS, threading.get_native_id())
     for thread in os.listdir("/proc/self/task"):
         with contextlib.suppress(OSError):  # it has just ended

@@ -13,11 +13,11 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.coordinator.maintenance.task import KeeperTask
-from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import live_changes
 from pubsub_cluster.coordinator.storage.snapshots import (
-    SnapshotFacts,
+    SnapshotInfo,
     newest_snapshot,
     write_snapshot,
 )
@@ -36,7 +36,7 @@ def new_registry() -> Registry:
     return Registry(CatalogueWriter.in_memory(1 << 14), EMPTY_SCHEMA, DEFAULT_LIMITS)
 
 
-def change_at_random(registry: Registry, store: ChangeStore, count: int, seed: int) -> None:
+def change_at_random(registry: Registry, store: ChangeLog, count: int, seed: int) -> None:
     """Make changes as a cluster would, in groups; every third id or so is used again."""
     draw, live = random.Random(seed), set(contents(registry))
     changes: list[Change] = []
@@ -79,7 +79,7 @@ def contents(registry: Registry) -> dict[str, Any]:
 
 def replayed(data_dir: Path, with_snapshot: bool = False) -> Registry:
     registry = new_registry()
-    store = ChangeStore(data_dir, "full")
+    store = ChangeLog(data_dir, "full")
     after = 0
     with newest_snapshot(data_dir, store.lineage, SCHEMA, store.end.version) as snapshot:
         assert (snapshot is not None) or not with_snapshot
@@ -96,17 +96,17 @@ def table(data_dir: Path) -> contextlib.closing[sqlite3.Connection]:
     return contextlib.closing(sqlite3.connect(data_dir / STORE_FILE))
 
 
-def snapshot_of(registry: Registry, store: ChangeStore, data_dir: Path) -> None:
+def snapshot_of(registry: Registry, store: ChangeLog, data_dir: Path) -> None:
     with table(data_dir) as connection:
         found = live_changes(connection, data_dir / STORE_FILE, registry.version)
     packed = pack_catalogue(registry.catalogue.columns, registry.catalogue.counts(), registry.version)
-    facts = SnapshotFacts(store.lineage, registry.version, registry.next_handle, SCHEMA)
+    facts = SnapshotInfo(store.lineage, registry.version, registry.next_handle, SCHEMA)
     row_version = found.version_of(packed.columns["handle"])
     write_snapshot(data_dir, facts, packed, row_version, found.metadata)
 
 
-def task_for(data_dir: Path, registry: Registry, path: Path, **changes: Any) -> KeeperTask:
-    lineage = ChangeStore(data_dir, "full").lineage
+def task_for(data_dir: Path, registry: Registry, path: Path, **changes: Any) -> MaintenanceTask:
+    lineage = ChangeLog(data_dir, "full").lineage
     limits = {name: getattr(DEFAULT_LIMITS, name) for name in DEFAULT_LIMITS.__dataclass_fields__}
     limits["subscriptions_max"] = 1 << 14
     given: dict[str, Any] = {
@@ -121,4 +121,4 @@ def task_for(data_dir: Path, registry: Registry, path: Path, **changes: Any) -> 
         "limits": limits,
         "path": str(path),
     }
-    return KeeperTask(**(given | changes))
+    return MaintenanceTask(**(given | changes))

@@ -7,7 +7,7 @@ import numpy as np
 from pubsub_cluster.benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
 from pubsub_cluster.benchmarks.workloads.rules import matching
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Rule
+from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
 STOCK = Stock(subscriptions=600, receivers=30)
@@ -26,7 +26,7 @@ def test_who_is_interested_is_who_has_a_matching_rule() -> None:
 def test_thresholds_trade_messages_for_waste() -> None:
     told = interested(STOCK, 2_048, EVENTS).told()
     groups = groups_of(STOCK, GroupOptions(group_count=8))
-    found = [outcome(groups, STOCK, told, EVENTS, Rule(threshold)) for threshold in (0.0, 0.5, 1.0)]
+    found = [outcome(groups, STOCK, told, EVENTS, MulticastRule(threshold)) for threshold in (0.0, 0.5, 1.0)]
     assert [one.messages for one in found] == sorted(one.messages for one in found)
     assert [one.wasted for one in found] == sorted((one.wasted for one in found), reverse=True)
     assert found[0].messages < 0.5 < found[2].messages <= 1.0

@@ -21,7 +21,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRo
 from pubsub_cluster.shm.catalogue import cutover as catalogue_move
 from pubsub_cluster.shm.catalogue import rows as catalogue_rows
 from pubsub_cluster.shm.catalogue.copy import GONE, Renumbered, copy_live_rows
-from pubsub_cluster.shm.catalogue.cutover import CatalogueMove, Copy
+from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
@@ -115,7 +115,7 @@ class EpochMachine(RuleBasedStateMachine):
         self.versions: dict[str, int] = {}  # of the last change under an id
         self.staged: list[tuple[str, tuple[Any, ...] | None]] = []
         self.copy: Copy | None = None
-        self.move: CatalogueMove | None = None
+        self.move: CatalogueCutover | None = None
         # A batch that is not answered: reader, counts, version, what it must see.
         self.batch: tuple[CatalogueReader, Any, int, list[Any]] | None = None
 

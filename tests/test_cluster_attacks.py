@@ -20,7 +20,7 @@ from clusters import wait_until
 from test_cluster_requests import publish_header, raw_request
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.notifications.listeners import LISTENERS_MAX
 from pubsub_cluster.language.errors import LimitError, PubSubError, StartError
 from pubsub_cluster.language.limits import Limits
@@ -179,7 +179,7 @@ def test_listeners_that_are_gone_make_room() -> None:
             raise ConnectionError
         return True
 
-    desk = DeliveryDesk(send)
+    desk = Dispatcher(send)
     for number in range(LISTENERS_MAX):
         desk.listen(b"one", f"owner-{number}")
     desk.listen(b"one", "owner-7")  # again is no error, also at the limit

@@ -10,7 +10,7 @@ import pytest
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance import layout_import as adopting
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
@@ -35,7 +35,7 @@ def config_of(data_dir: Path, layout: Path | None, **settings: Any) -> ClusterCo
     return ClusterConfig(data_dir, layout=layout, **settings)
 
 
-def recovered(store: ChangeStore, data_dir: Path) -> Registry:
+def recovered(store: ChangeLog, data_dir: Path) -> Registry:
     """Start from what is durable, as the keeper's desk does."""
     writer = CatalogueWriter.in_memory(1 << 10)
     registry = Registry(writer, SCHEMA, DEFAULT_LIMITS)
@@ -80,14 +80,14 @@ def test_handles_that_were_given_keep_their_changes(tmp_path: Path) -> None:
 
 
 def test_a_table_with_changes_of_its_own_is_left_alone(tmp_path: Path) -> None:
-    store = ChangeStore(tmp_path, "full")
+    store = ChangeLog(tmp_path, "full")
     store.start()
     store.commit([Change(1, SUBSCRIBE, 1, "mine", "me", b'"a = 1"', None, None)])
     store.close()
     build_folder(tmp_path / "layout", rows())
     with pytest.raises(StartError, match="holds subscriptions already"):
         open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
-    again = ChangeStore(tmp_path, "full")
+    again = ChangeLog(tmp_path, "full")
     assert [change.subscription_id for change in again.replay()] == ["mine"]
     again.close()
 
@@ -116,7 +116,7 @@ def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: 
         with pytest.raises(PubSubError, match=match) as found:
             open_store(config_of(tmp_path, layout, **settings), tmp_path)
         assert isinstance(found.value, StartError | StoreError)
-        store = ChangeStore(tmp_path, "full")
+        store = ChangeLog(tmp_path, "full")
         assert store.is_empty() and store.stored_schema() is None
         store.close()
 

@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.subscriptions.change_queue import (
     SLICE_ITEMS_LEAST,
     SLICE_ITEMS_MOST,
     SLICE_S,
-    ChangeDesk,
+    ChangeQueue,
 )
 from pubsub_cluster.language.errors import BusyError, DuplicateIdError, StoreError
 from pubsub_cluster.protocol.messages import Op
@@ -43,7 +43,7 @@ class StoppedStore:
 @pytest.mark.parametrize("kept", [True, False])
 def test_a_refusal_shares_the_fate_of_the_change_that_it_stands_on(kept: bool) -> None:
     store, answers = StoppedStore(), {}
-    desk = ChangeDesk(new_registry(), store, lambda key, fields: answers.update({key: fields["results"]}))
+    desk = ChangeQueue(new_registry(), store, lambda key, fields: answers.update({key: fields["results"]}))
     for number in (1, 2):
         desk.submit(f"c{number}".encode(), (str(number),), Op.SUBSCRIBE, [{"id": "same", "expr": EXPR}])
         desk.work()
@@ -57,7 +57,7 @@ def test_a_refusal_shares_the_fate_of_the_change_that_it_stands_on(kept: bool) -
 
 def test_connections_take_turns_and_are_bounded() -> None:
     store = StoppedStore()
-    desk = ChangeDesk(new_registry(), store, lambda key, fields: None)
+    desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
     items = [{"expr": EXPR}] * 300
     for number in range(REQUESTS_PER_CONNECTION_MAX):
         desk.submit(b"bulk", ("bulk", str(number)), Op.SUBSCRIBE, items)
@@ -96,10 +96,10 @@ def test_what_is_reported_at_once_comes_into_force_in_goes() -> None:
         assert desk.idle and not desk.committed(most)
 
 
-def desk_with_changes() -> ChangeDesk:
+def desk_with_changes() -> ChangeQueue:
     """Return a desk whose groups are all durable and not in force yet."""
     store = StoppedStore()
-    desk = ChangeDesk(new_registry(), store, lambda key, fields: None)
+    desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
     requests: list[tuple[Op, list[Any]]] = [
         (Op.SUBSCRIBE, [{"id": "a", "expr": EXPR}, {"id": "b", "expr": EXPR}]),
         (Op.UPDATE, [{"id": "b", "expr": {"attr": "x", "op": "=", "value": 2}}]),
@@ -116,7 +116,7 @@ def desk_with_changes() -> ChangeDesk:
 
 
 def test_slices_fit_the_time_that_they_take() -> None:
-    desk = ChangeDesk(new_registry(), StoppedStore(), lambda key, fields: None)
+    desk = ChangeQueue(new_registry(), StoppedStore(), lambda key, fields: None)
     sizes = []
     for took_s in (0.0, 0.0, SLICE_S, 2 * SLICE_S, *[0.0] * 9, *[1.0] * 9):
         desk._fit_slices(Op.UNSUBSCRIBE, took_s)
@@ -131,7 +131,7 @@ def test_what_waits_for_the_disk_is_bounded(monkeypatch: pytest.MonkeyPatch, kep
     """However large slices have become."""
     monkeypatch.setattr(changes, "CHANGES_OUTSTANDING_MAX", 5)
     store = StoppedStore()
-    desk = ChangeDesk(new_registry(), store, lambda key, fields: None)
+    desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
     for number in range(9):
         desk.submit(b"one", (str(number),), Op.SUBSCRIBE, [{"expr": EXPR}, {"expr": EXPR}])
     for groups in (3, 6, 9):

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.coordinator.notifications import delivery_counters as module
 from pubsub_cluster.coordinator.notifications import match_counters
-from pubsub_cluster.coordinator.notifications.delivery_counters import SentCounters
+from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 
 PLACES = 8
@@ -80,7 +80,7 @@ NUMBERS = st.sets(st.integers(0, 69), max_size=8)
 def test_what_is_sent_is_counted_by_owner_and_group(
     steps: list[tuple[str, int | set[int], int | set[int]]],
 ) -> None:
-    counters = SentCounters()
+    counters = DeliveryCounters()
     owners: dict[int, str] = {}
     plain: dict[str, list[int]] = defaultdict(lambda: [0] * 5)
     group = [0] * 5
@@ -125,7 +125,7 @@ def test_owners_that_are_not_listened_to_any_more_are_kept_up_to_a_number(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "OWNERS_KEPT_MAX", 2)
-    counters = SentCounters()
+    counters = DeliveryCounters()
     for number in range(5):
         counters.begin(0, f"o{number}")
         counters.unicast(0, number + 1, 10)

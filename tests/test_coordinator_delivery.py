@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.delivery.dispatcher import NOTIFIED_SIZE_BYTES_MAX, DeliveryDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import NOTIFIED_SIZE_BYTES_MAX, Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import record_columns
 from pubsub_cluster.coordinator.notifications import listeners as listeners_module
-from pubsub_cluster.coordinator.notifications.listeners import NOBODY, Listeners
-from pubsub_cluster.coordinator.notifications.notifications import Told, tell
+from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch, build_notifications
 from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.language.errors import BusyError
 
@@ -95,7 +95,7 @@ def test_what_is_told_is_what_the_reference_says(
         listening = wanted
         rows = [[row for row in event if row < len(owner_of_row)] for event in events]
         expected = plainly_told(rows, catalogue, numbers, sequences)
-        told = tell(merged_of(rows), listeners, catalogue, OWNERS)
+        told = build_notifications(merged_of(rows), listeners, catalogue, OWNERS)
         if told is None:
             assert expected == []
             continue
@@ -116,7 +116,7 @@ def test_a_record_has_the_columns_of_the_entries_that_are_chosen(
     """Those of the second of three events, whose entries match the rows in ``event``."""
     rows = [row for entry in [{99}, *event, {98}] for row in sorted(entry)]
     count = len(event) + 2
-    told = Told(
+    told = NotificationBatch(
         np.array([0, *[1] * len(event), 2]),
         np.arange(count, dtype=np.int32),
         np.arange(count, dtype=np.uint64) + np.uint64(100),
@@ -137,7 +137,7 @@ def test_a_record_has_the_columns_of_the_entries_that_are_chosen(
 def test_a_number_is_not_given_again_while_a_record_may_be_heard_by_who_had_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(listeners_module, "NUMBERS_LEAST", 3)
+    monkeypatch.setattr(listeners_module, "NUMBERS_MIN", 3)
     listeners, given = Listeners(), []
     for _ in range(5):
         given.append(listeners.add(b"c", "o0").number)
@@ -146,14 +146,14 @@ def test_a_number_is_not_given_again_while_a_record_may_be_heard_by_who_had_it(
 
 
 def test_a_number_that_is_given_again_goes_on_counting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(listeners_module, "NUMBERS_LEAST", 1)
+    monkeypatch.setattr(listeners_module, "NUMBERS_MIN", 1)
     catalogue: Any = Rows([0, 1])
     listeners = Listeners()
     first = listeners.add(b"c", "o0").number
-    assert tell(merged_of([[0]]), listeners, catalogue, 2) is not None
+    assert build_notifications(merged_of([[0]]), listeners, catalogue, 2) is not None
     listeners.remove(b"c", "o0")
     assert listeners.add(b"c", "o1").number == first
-    told = tell(merged_of([[0, 1]]), listeners, catalogue, 2)
+    told = build_notifications(merged_of([[0, 1]]), listeners, catalogue, 2)
     assert told is not None and told.sequence.tolist() == [1] and told.rows.tolist() == [1]
 
 
@@ -163,11 +163,11 @@ def test_names_are_looked_up_once_per_catalogue_and_change_of_listeners() -> Non
     listeners.add(b"c", "o0")
     owners = np.array([0, 1, 0], np.int32)
     for _ in range(3):
-        assert listeners.numbers(owners, catalogue, 2).tolist() == [0, NOBODY, 0]
+        assert listeners.numbers(owners, catalogue, 2).tolist() == [0, NO_OWNER, 0]
     assert catalogue.asked == [0, 1]
     other: Any = Rows([1, 0])
     other.owner_name = lambda idx: f"o{1 - idx}"
-    assert listeners.numbers(owners, other, 2).tolist() == [NOBODY, 0, NOBODY]
+    assert listeners.numbers(owners, other, 2).tolist() == [NO_OWNER, 0, NO_OWNER]
 
 
 def test_a_publication_that_is_refused_is_not_counted() -> None:
@@ -177,7 +177,7 @@ def test_a_publication_that_is_refused_is_not_counted() -> None:
         def keep(self, *_: Any) -> int:
             raise BusyError("the disk is behind")
 
-    desk: Any = DeliveryDesk(lambda *_: True)
+    desk: Any = Dispatcher(lambda *_: True)
     catalogue: Any = Rows([0, 1])
     desk.listen(b"c", "o0")
     desk.listeners.keep("o1", True)
@@ -199,7 +199,7 @@ def test_what_finds_no_room_is_counted_and_told_with_the_next() -> None:
         event = b'"' + b"x" * size_bytes + b'"'
         desk.notify(merged_of([[0], [0]]), catalogue, 1, "p", "b", lambda idxs: [event for _ in idxs])
 
-    desk = DeliveryDesk(send)
+    desk = Dispatcher(send)
     catalogue: Any = Rows([0])
     assert desk.listen(b"c", "o0") == {"owner": "o0", "number": 0, "sequence": 0, "records": None}
     notify()

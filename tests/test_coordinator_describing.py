@@ -22,7 +22,7 @@ from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.coordinator.handlers import describe as describing
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.storage import change_log as store
-from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.subscriptions import handle_order, row_versions
 from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
@@ -48,7 +48,7 @@ class Desk:
 
     def __init__(self, folder: Path) -> None:
         self.registry = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
-        self.store = ChangeStore(folder, "normal")
+        self.store = ChangeLog(folder, "normal")
 
     def keep(self, *staged: Any) -> None:
         """Commit staged changes as one group."""

@@ -15,15 +15,15 @@ import orjson
 import pytest
 from collaborators import with_only
 
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable import sender as pusher
 from pubsub_cluster.coordinator.delivery.durable import service as durable
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
-from pubsub_cluster.coordinator.delivery.durable.service import DurableDesk
-from pubsub_cluster.coordinator.handlers.publish import PublishDesk
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 
@@ -37,15 +37,15 @@ BIG = b"x" * 3_000
 class Bench:
     """A desk over a directory, and all that it says."""
 
-    def __init__(self, data_dir: Path, bounds: Bounds = Bounds()) -> None:  # noqa: B008
+    def __init__(self, data_dir: Path, bounds: OutboxQuotas = OutboxQuotas()) -> None:  # noqa: B008
         self.pushes: dict[bytes, list[dict[str, Any]]] = defaultdict(list)
         self.replies: list[tuple[bytes, dict[str, Any]]] = []
         self.kept: list[tuple[int, StoreError | None]] = []
         self.room: dict[bytes, bool | None] = {}  # None: the connection is gone
         self.now_s = 100.0
         self.store = OutboxStore(data_dir, "full")
-        self.delivery = DeliveryDesk(self._send)
-        self.desk = DurableDesk(
+        self.delivery = Dispatcher(self._send)
+        self.desk = DurableService(
             self.store,
             bounds,
             self.delivery.keep,
@@ -367,7 +367,7 @@ def test_a_disk_that_is_behind_makes_publishers_wait(bench: Bench, monkeypatch: 
 
 
 def test_a_receiver_that_cannot_be_made_durable_is_refused(tmp_path: Path) -> None:
-    bench = Bench(tmp_path, Bounds(receivers_max=1))
+    bench = Bench(tmp_path, OutboxQuotas(receivers_max=1))
     bench.store._file._inode = -2
     bench.start()
     assert bench.desk.listen(b"c", "r", "ann", "a", None) is None
@@ -396,7 +396,7 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
 def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_waiting() -> None:
     """Live listeners are told after the record went to the disk; what goes wrong there answers the batch."""
     resources = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
-    desk = with_only(PublishDesk, resources=resources)
+    desk = with_only(PublishHandler, resources=resources)
     desk.kept(7, None)
     desk.kept(8, StoreError("no room"))
     assert not desk._held

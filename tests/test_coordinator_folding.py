@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.coordinator.tuning.rebuild_policy import DELTA_ROWS_MIN, FoldPolicy
+from pubsub_cluster.coordinator.tuning.rebuild_policy import DELTA_ROWS_MIN, RebuildPolicy
 
 
-def built(rows: int, sample: int = 0) -> FoldPolicy:
+def built(rows: int, sample: int = 0) -> RebuildPolicy:
     """A policy whose current generation covers `rows` and was built on `sample` events."""
-    policy = FoldPolicy(retune_interval_s=30.0)
+    policy = RebuildPolicy(retune_interval_s=30.0)
     policy.changed(rows, 0.0)
     policy.sample_count = sample
     policy.started()
@@ -15,14 +15,14 @@ def built(rows: int, sample: int = 0) -> FoldPolicy:
     return policy
 
 
-def reason(policy: FoldPolicy, now_s: float) -> str | None:
+def reason(policy: RebuildPolicy, now_s: float) -> str | None:
     """Why a generation should be built now, if nothing of the delta is removed."""
     return policy.reason(now_s, lambda row: policy.rows - row)
 
 
 def test_nothing_to_do() -> None:
     assert reason(built(1_000), 1e6) is None
-    assert reason(FoldPolicy(30.0), 1e6) is None
+    assert reason(RebuildPolicy(30.0), 1e6) is None
 
 
 def test_a_delta_is_folded_when_it_rests_costs_or_is_large() -> None:
@@ -63,7 +63,7 @@ def test_a_delta_that_would_be_there_again_is_not_folded() -> None:
             policy.changed(10_000 + 100 * tick, now_s)
             policy.measured(100, 20)
 
-            def live_from(row: int, now_s: float = now_s, policy: FoldPolicy = policy) -> int:
+            def live_from(row: int, now_s: float = now_s, policy: RebuildPolicy = policy) -> int:
                 begun_s = max((row - 10_000) / 1_000, now_s - stay_s)
                 return round(1_000 * max(now_s - begun_s, 0.0))
 

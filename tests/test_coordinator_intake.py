@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.coordinator.events import batch_headers as forms_module
 from pubsub_cluster.coordinator.events import publish_queue as intake
-from pubsub_cluster.coordinator.events.batch_headers import Form, Forms
-from pubsub_cluster.coordinator.events.publish_queue import Intake, Publication, joined
+from pubsub_cluster.coordinator.events.batch_headers import BatchShape, BatchShapeCache
+from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue, joined
 from pubsub_cluster.coordinator.notifications.shard_merge import Merged, Parts
 from pubsub_cluster.language.errors import BusyError, CallerError, LimitError, ProtocolError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
@@ -38,7 +38,7 @@ def publication(
         Answer.HANDLES,
         False,
         at,
-        Form(made.header),
+        BatchShape(made.header),
         made.buffers,
         made.size_bytes,
     )
@@ -58,7 +58,7 @@ PUBLICATIONS = st.lists(
 
 @given(PUBLICATIONS)
 def test_groups_keep_the_order_and_mix_nothing(drawn: list[tuple[int, str, int | None, bool, str]]) -> None:
-    line = Intake(SIZE_BYTES_MAX)
+    line = PublishQueue(SIZE_BYTES_MAX)
     made = []
     for number, (count, form, at, alone, publisher) in enumerate(drawn):
         made.append(publication(number, [{"x": number, "y": i} for i in range(count)], form, at, publisher))
@@ -84,7 +84,7 @@ def test_groups_keep_the_order_and_mix_nothing(drawn: list[tuple[int, str, int |
 
 
 def test_a_group_has_a_bounded_number_of_events() -> None:
-    line = Intake(SIZE_BYTES_MAX)
+    line = PublishQueue(SIZE_BYTES_MAX)
     events = [{"x": 1}] * intake.SMALL_EVENTS_MAX
     for number in range(20):
         line.add(publication(number, events))
@@ -95,7 +95,7 @@ def test_a_group_has_a_bounded_number_of_events() -> None:
 def test_a_group_has_no_more_bytes_than_a_batch() -> None:
     events = [{"x": "a" * 100}]
     size_bytes = publication(0, events).size_bytes
-    line = Intake(3 * size_bytes + 1)
+    line = PublishQueue(3 * size_bytes + 1)
     for number in range(7):
         line.add(publication(number, events))
     assert [len(line.take()) for _ in range(3)] == [3, 3, 1]
@@ -107,8 +107,8 @@ def test_a_group_of_columns_is_bounded_by_values_and_events(
 ) -> None:
     monkeypatch.setattr(intake, "GROUP_COLUMNS_VALUES_MAX", 24)
     header = {**DENSE, "columns": [{"name": str(name), "type": "int64"} for name in range(columns)]}
-    form = Form(header, [16] * columns)
-    line = Intake(SIZE_BYTES_MAX)
+    form = BatchShape(header, [16] * columns)
+    line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(5):
         frames = [bytes(form.frame_bytes)]
         line.add(Publication(("batch", "p", str(number)), Answer.HANDLES, False, None, form, frames, 16))
@@ -116,7 +116,7 @@ def test_a_group_of_columns_is_bounded_by_values_and_events(
 
 
 def test_members_of_a_failed_group_come_first_and_alone() -> None:
-    line = Intake(SIZE_BYTES_MAX)
+    line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(3):
         line.add(publication(number, [{"x": number}]))
     group = line.take()
@@ -131,7 +131,7 @@ def test_members_of_a_failed_group_come_first_and_alone() -> None:
 
 @pytest.mark.parametrize("form", ["msgpack", "json"])
 def test_nobody_waits_for_more_than_one_group_of_another_publisher(form: str) -> None:
-    line = Intake(SIZE_BYTES_MAX)
+    line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2_000):
         line.add(publication(number, [{"x": 1}], publisher="flood"))
     line.add(publication(0, [{"x": 1}], form, publisher="single"))
@@ -140,7 +140,7 @@ def test_nobody_waits_for_more_than_one_group_of_another_publisher(form: str) ->
 
 
 def test_a_publisher_with_many_leaves_room_for_others() -> None:
-    line = Intake(SIZE_BYTES_MAX)
+    line = PublishQueue(SIZE_BYTES_MAX)
     with pytest.raises(BusyError):
         for number in range(intake.WAITING_MAX):
             line.add(publication(number, [{"x": 1}], publisher="flood"))
@@ -154,12 +154,12 @@ def test_large_ones_and_columns_do_not_wait() -> None:
     assert not publication(0, [{"x": 1}] * (intake.SMALL_EVENTS_MAX + 1)).small
     assert not publication(0, [{"x": "a" * intake.SMALL_SIZE_BYTES_MAX}]).small
     columns = {"format": "columns", "event_count": 1, "columns": []}
-    assert not Publication(("batch", "p", "b"), Answer.HANDLES, False, None, Form(columns), [], 0).small
+    assert not Publication(("batch", "p", "b"), Answer.HANDLES, False, None, BatchShape(columns), [], 0).small
 
 
 def test_who_waits_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(intake, "WAITING_MAX", 4)
-    line = Intake(SIZE_BYTES_MAX)
+    line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2):
         line.add(publication(number, [{"x": 1}]))
     with pytest.raises(BusyError) as caught:
@@ -190,13 +190,13 @@ def test_a_part_of_an_answer_is_the_answer_of_the_part(counts: list[int], data: 
 DENSE = {"format": "columns", "event_count": 2, "columns": [{"name": "x", "type": "int64"}]}
 
 
-def form_of(forms: Forms, batch: Any, sizes: Any = msgspec.UNSET) -> Form:
+def form_of(forms: BatchShapeCache, batch: Any, sizes: Any = msgspec.UNSET) -> BatchShape:
     given = sizes if sizes is msgspec.UNSET else msgspec.Raw(msgspec.json.encode(sizes))
     return forms.of(msgspec.Raw(msgspec.json.encode(batch)), given)
 
 
 def test_a_form_is_read_once() -> None:
-    forms = Forms(DEFAULT_LIMITS)
+    forms = BatchShapeCache(DEFAULT_LIMITS)
     first = form_of(forms, DENSE, [16])
     assert form_of(forms, DENSE, [16]) is first
     assert form_of(forms, DENSE) is not first
@@ -206,11 +206,11 @@ def test_a_form_is_read_once() -> None:
 
 def test_narrow_columns_are_dense_where_they_are_of_one_width() -> None:
     narrow = {**DENSE, "columns": [{"name": name, "type": "int16"} for name in "xy"]}
-    form = form_of(Forms(DEFAULT_LIMITS), narrow, [4, 4])
+    form = form_of(BatchShapeCache(DEFAULT_LIMITS), narrow, [4, 4])
     assert form.is_dense and (form.frame_bytes, form.part_bytes, form.value_count) == (16, 4, 4)
     assert form.check([bytes(16)], DEFAULT_LIMITS) == 8
     mixed = {**DENSE, "columns": [{"name": "x", "type": "int16"}, {"name": "y", "type": "int32"}]}
-    assert not form_of(Forms(DEFAULT_LIMITS), mixed, [4, 8]).is_dense
+    assert not form_of(BatchShapeCache(DEFAULT_LIMITS), mixed, [4, 8]).is_dense
 
 
 @pytest.mark.parametrize(
@@ -227,11 +227,11 @@ def test_narrow_columns_are_dense_where_they_are_of_one_width() -> None:
     ],
 )
 def test_only_whole_columns_of_numbers_are_dense(batch: Any, sizes: Any) -> None:
-    assert not form_of(Forms(DEFAULT_LIMITS), batch, sizes).is_dense
+    assert not form_of(BatchShapeCache(DEFAULT_LIMITS), batch, sizes).is_dense
 
 
 def test_frames_are_those_of_their_form() -> None:
-    forms = Forms(DEFAULT_LIMITS)
+    forms = BatchShapeCache(DEFAULT_LIMITS)
     for frames in ([bytes(15)], [bytes(17)], [], [bytes(16), b""]):
         with pytest.raises(ProtocolError):
             form_of(forms, DENSE, [16]).check(frames, DEFAULT_LIMITS)
@@ -248,7 +248,7 @@ def test_frames_are_those_of_their_form() -> None:
 
 def test_known_forms_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forms_module, "FORMS_MAX", 2)
-    forms = Forms(DEFAULT_LIMITS)
+    forms = BatchShapeCache(DEFAULT_LIMITS)
     known = [form_of(forms, {**DENSE, "event_count": count}) for count in range(1, 4)]
     assert form_of(forms, {**DENSE, "event_count": 3}) is known[2]
     assert form_of(forms, {**DENSE, "event_count": 1}) is not known[0]
@@ -257,7 +257,7 @@ def test_known_forms_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_known_forms_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) -> None:
     text_size_bytes = len(msgspec.json.encode(DENSE)) + len(msgspec.json.encode([16]))
     monkeypatch.setattr(forms_module, "FORMS_SIZE_BYTES_MAX", 2 * text_size_bytes)
-    forms = Forms(DEFAULT_LIMITS)
+    forms = BatchShapeCache(DEFAULT_LIMITS)
     known = [form_of(forms, {**DENSE, "event_count": count}, [16]) for count in range(1, 4)]
     assert form_of(forms, {**DENSE, "event_count": 3}, [16]) is known[2]
     assert form_of(forms, {**DENSE, "event_count": 1}, [16]) is not known[0]

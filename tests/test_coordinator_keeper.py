@@ -11,7 +11,7 @@ from kept_catalogue import change_at_random, contents, new_registry, replayed, t
 from pubsub_cluster import verification
 from pubsub_cluster.coordinator.maintenance import process as keeper
 from pubsub_cluster.coordinator.maintenance.backup import prepare_restore, write_backup
-from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, live_changes
 from pubsub_cluster.coordinator.storage.snapshots import RESTORE_FILE
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
@@ -30,7 +30,7 @@ def test_the_keeper_goes_on_with_a_catalogue_that_is_left(
 ) -> None:
     """Reading the table takes long, and the live rows may have moved when it is over."""
     writer = CatalogueWriter.create(current_owner("4d2a5c11"), Limits(subscriptions_max=1 << 14))
-    registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeStore(tmp_path, "normal")
+    registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeLog(tmp_path, "normal")
     store.start()
     change_at_random(registry, store, CHANGES, 1)
     store.close()
@@ -57,7 +57,7 @@ def test_a_backup_that_does_not_fit_into_shared_memory_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What the present catalogue takes is free by then."""
-    registry, store = new_registry(), ChangeStore(tmp_path, "normal")
+    registry, store = new_registry(), ChangeLog(tmp_path, "normal")
     store.start()
     change_at_random(registry, store, CHANGES, 1)
     store.close()

@@ -12,18 +12,18 @@ from typing import Any
 import pytest
 from collaborators import with_only
 
-from pubsub_cluster.coordinator.maintenance.jobs import ATTEMPTS_MAX, Job, KeeperDesk
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.maintenance.jobs import ATTEMPTS_MAX, Job, MaintenanceService
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 
 
-def desk_at_work() -> KeeperDesk:
+def desk_at_work() -> MaintenanceService:
     """A desk whose keeper needs no process: `dies` ends it."""
-    return with_only(KeeperDesk, given_schema=EMPTY_SCHEMA, jobs={})
+    return with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs={})
 
 
-def dies(desk: KeeperDesk) -> None:
+def dies(desk: MaintenanceService) -> None:
     """The keeper takes the first task and is killed at it."""
     job = desk._waiting.popleft()
     job.attempts += 1
@@ -48,7 +48,7 @@ def test_a_task_that_cannot_be_begun_fails_alone(
     what: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Neither a table that was taken away nor a machine without room for a keeper ends the coordinator."""
-    store = ChangeStore(tmp_path, "full")
+    store = ChangeLog(tmp_path, "full")
     desk = desk_at_work()
     if what == "table":
         store.path.unlink()
@@ -71,7 +71,7 @@ def test_a_snapshot_rests_after_the_last_one_unless_the_catalogue_has_grown(
     monkeypatch.setattr(time, "monotonic", lambda: 0.0)
     registry = SimpleNamespace(version=0, live_count=0)
     config = SimpleNamespace(snapshot_after=10)
-    desk = with_only(KeeperDesk, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={})
+    desk = with_only(MaintenanceService, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={})
 
     def is_due(now_s: float, version: int, live_count: int) -> bool:
         registry.version, registry.live_count = version, live_count
@@ -111,9 +111,9 @@ def test_what_cannot_be_a_path_or_a_number_is_refused() -> None:
 
 def test_what_was_asked_for_before_a_restore_is_done_after_it() -> None:
     jobs: dict[int, Job] = {}
-    before = with_only(KeeperDesk, given_schema=EMPTY_SCHEMA, jobs=jobs)
+    before = with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs=jobs)
     job = before.submit("backup", "r1", "/a/file")
-    after = with_only(KeeperDesk, given_schema=EMPTY_SCHEMA, jobs=jobs)
+    after = with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs=jobs)
     assert list(after._waiting) == [job]
 
 

@@ -24,12 +24,12 @@ from kept_catalogue import (
 
 from pubsub_cluster.coordinator.maintenance.backup import exchange, prepare_restore, write_backup
 from pubsub_cluster.coordinator.storage import log_compaction as compaction
-from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import compact, live_changes
 from pubsub_cluster.coordinator.storage.snapshots import (
     RESTORE_FILE,
     SNAPSHOT_DIR,
-    SnapshotFacts,
+    SnapshotInfo,
     newest_snapshot,
     oldest_version,
     remove_foreign,
@@ -52,12 +52,12 @@ FIRST, LATER = 1_500, 500  # changes before the snapshot and after it
 @pytest.fixture
 def history(tmp_path: Path) -> tuple[Path, Registry]:
     """A table with a snapshot in the middle of its history, and what it should give."""
-    registry, store = new_registry(), ChangeStore(tmp_path, "normal")
+    registry, store = new_registry(), ChangeLog(tmp_path, "normal")
     store.start()
     change_at_random(registry, store, FIRST, 1)
     store.close()
     snapshot_of(registry, store, tmp_path)
-    store = ChangeStore(tmp_path, "normal")
+    store = ChangeLog(tmp_path, "normal")
     store.start()
     change_at_random(registry, store, LATER, 2)
     store.close()
@@ -78,8 +78,8 @@ def test_compaction_leaves_what_is_live_and_both_numbers(
     history: tuple[Path, Registry], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data_dir, registry = history
-    monkeypatch.setattr(compaction, "DEAD_LEAST", LATER // 2)
-    until = oldest_version(data_dir, ChangeStore(data_dir, "full").lineage)
+    monkeypatch.setattr(compaction, "DEAD_MIN", LATER // 2)
+    until = oldest_version(data_dir, ChangeLog(data_dir, "full").lineage)
     assert until == FIRST
     with table(data_dir) as connection:
         found = live_changes(connection, data_dir / STORE_FILE, until)
@@ -103,7 +103,7 @@ KILLED = """
 import sqlite3, sys
 from pathlib import Path
 from pubsub_cluster.coordinator import compaction
-compaction.GROUP_CHANGES, compaction.DEAD_LEAST, compaction.DEAD_SHARE_LEAST = 100, 1, 0
+compaction.GROUP_CHANGES, compaction.DEAD_MIN, compaction.DEAD_SHARE_MIN = 100, 1, 0
 path = Path(sys.argv[1])
 connection = sqlite3.connect(path)
 found = compaction.live_changes(connection, path, 1 << 40)
@@ -146,7 +146,7 @@ def test_a_damaged_snapshot_is_said_and_passed_over(
     data_dir, _ = history
     (path,) = (data_dir / SNAPSHOT_DIR).glob("*.packed")
     path.write_bytes(damage(path.read_bytes()))
-    lineage = ChangeStore(data_dir, "full").lineage
+    lineage = ChangeLog(data_dir, "full").lineage
     with newest_snapshot(data_dir, lineage, SCHEMA, 1 << 40) as found:
         assert found is None
     assert any(word in caplog.text for word in said.split("|"))
@@ -154,7 +154,7 @@ def test_a_damaged_snapshot_is_said_and_passed_over(
 
 def test_a_snapshot_of_another_table_is_passed_over(history: tuple[Path, Registry]) -> None:
     data_dir, registry = history
-    lineage = ChangeStore(data_dir, "full").lineage
+    lineage = ChangeLog(data_dir, "full").lineage
     for arguments in (
         ("f" * 32, SCHEMA, 1 << 40),
         (lineage, '{"a":1}', 1 << 40),
@@ -179,7 +179,7 @@ def test_a_snapshot_of_before_the_schema_was_extended_is_taken(tmp_path: Path) -
     ):
         data_dir = tmp_path / str(len(list(tmp_path.iterdir())))
         data_dir.mkdir()
-        facts = SnapshotFacts("e" * 32, 0, 1, made_under)
+        facts = SnapshotInfo("e" * 32, 0, 1, made_under)
         packed = pack_catalogue(registry.catalogue.columns, registry.catalogue.counts(), 0)
         write_snapshot(data_dir, facts, packed, packed.columns["handle"].astype("i8"), {})
         with newest_snapshot(data_dir, "e" * 32, now, 0) as found:
@@ -214,7 +214,7 @@ def test_a_backup_restores_the_subscriptions_of_its_version(
         told = write_backup(connection, task, found)
     expected, version = contents(registry), registry.version
     assert told["subscriptions"] == len(expected)
-    store = ChangeStore(data_dir, "full")
+    store = ChangeLog(data_dir, "full")
     store.start()
     change_at_random(registry, store, 500, 3)
     store.close()
@@ -300,9 +300,9 @@ import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
 from kept_catalogue import replayed, snapshot_of
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 data_dir = Path(sys.argv[1])
-snapshot_of(replayed(data_dir), ChangeStore(data_dir, "full"), data_dir)
+snapshot_of(replayed(data_dir), ChangeLog(data_dir, "full"), data_dir)
 """
 RESTORE_KILLED = """
 import sys
@@ -329,7 +329,7 @@ def killed_at(instant: str, points: Path, script: str, *arguments: str) -> None:
 
 def restarted(data_dir: Path) -> Registry:
     """What a start makes of a directory: leftovers go, then the newest snapshot that there is, or none."""
-    store = ChangeStore(data_dir, "full")
+    store = ChangeLog(data_dir, "full")
     remove_foreign(data_dir, store.lineage)
     store.close()
     return replayed(data_dir, with_snapshot=oldest_version(data_dir, store.lineage) is not None)
@@ -356,7 +356,7 @@ def test_a_restore_may_be_killed_at_any_instant(
         found = live_changes(connection, data_dir / STORE_FILE, registry.version)
         write_backup(connection, task_for(data_dir, registry, path), found)
     backed_up = contents(registry)
-    store = ChangeStore(data_dir, "full")
+    store = ChangeLog(data_dir, "full")
     store.start()
     change_at_random(registry, store, 500, 3)
     store.close()

@@ -10,11 +10,11 @@ import pytest
 
 from pubsub_cluster.cli.cluster.tune import settings_in_words
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Rule
+from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.tuning import settings as knobs
-from pubsub_cluster.coordinator.tuning.settings import Knobs
+from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.language.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.tuner.messages import FrozenTable, Tune
 
@@ -30,10 +30,10 @@ class Parts:
         self.config = ClusterConfig(data_dir=data_dir, **settings)
         self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0), summary={})
         self.self_check = SimpleNamespace(row_count=0)
-        self.multicast = SimpleNamespace(rule=Rule())
+        self.multicast = SimpleNamespace(rule=MulticastRule())
         self.groups = SimpleNamespace(group_count=0)
         self.backend = SimpleNamespace(send_tuner=self.said.append)
-        self.knobs = Knobs(
+        self.knobs = RuntimeSettings(
             config=self.config,
             backend=self.backend,
             tuner=self.tuner,
@@ -68,15 +68,15 @@ def test_groups_and_when_events_go_to_them_are_set(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     told = first.knobs.told()
     assert told["multicast_threshold"] == "auto" and told["multicast_groups"] == GROUPS_DEFAULT
-    assert first.groups.group_count == GROUPS_DEFAULT and first.multicast.rule == Rule()
+    assert first.groups.group_count == GROUPS_DEFAULT and first.multicast.rule == MulticastRule()
     first.knobs.set("multicast_threshold", 0.15)
     first.knobs.set("multicast_groups", 7)
-    assert first.multicast.rule == Rule(0.15) and first.groups.group_count == 7
+    assert first.multicast.rule == MulticastRule(0.15) and first.groups.group_count == 7
 
     second = Parts(tmp_path)
     assert second.knobs.told()["multicast_threshold"] == 0.15 and second.groups.group_count == 7
     second.knobs.set("multicast_threshold", None)
-    assert second.multicast.rule == Rule() and second.knobs.told()["multicast_threshold"] == "auto"
+    assert second.multicast.rule == MulticastRule() and second.knobs.told()["multicast_threshold"] == "auto"
     for name, value in (("multicast_threshold", 1.5), ("multicast_groups", -1), ("multicast_groups", 2_000)):
         with pytest.raises(LimitError, match=name):
             second.knobs.set(name, value)

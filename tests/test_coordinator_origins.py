@@ -11,10 +11,10 @@ import orjson
 import pytest
 
 from pubsub_cluster.coordinator.storage import request_origins as origins
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
-from pubsub_cluster.coordinator.storage.request_origins import Recalled
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
 from pubsub_cluster.coordinator.subscriptions import change_queue as changes
-from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeDesk
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -44,12 +44,12 @@ class Life:
     """A registry, its table and its desk, until it ends."""
 
     def __init__(self, folder: Path) -> None:
-        self.store = ChangeStore(folder, "normal")
+        self.store = ChangeLog(folder, "normal")
         self.registry = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
         self.registry.replay(self.store.replay)
         self.answers: dict[str, list[dict[str, Any]]] = {}
-        recalled = Recalled(self.store, self.registry.answer_of)
-        self.desk = ChangeDesk(self.registry, self.store, self.answer, None, recalled)
+        recalled = RecoveredRequests(self.store, self.registry.answer_of)
+        self.desk = ChangeQueue(self.registry, self.store, self.answer, None, recalled)
 
     def answer(self, key: tuple[str, ...], fields: dict[str, Any]) -> None:
         self.answers[key[-1]] = orjson.loads(orjson.dumps(fields["results"]))

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Settled, Staged, StoredShare
-from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from pubsub_cluster.language.errors import LimitError, ProtocolError
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")
-BOUNDS = Bounds(receivers_max=4, notifications_max=6, shares_max=9)
+BOUNDS = OutboxQuotas(receivers_max=4, notifications_max=6, shares_max=9)
 Key = tuple[str, int]  # batch id and event index
 
 
@@ -201,7 +201,7 @@ OutboxMachine.TestCase.settings = settings(max_examples=100, stateful_step_count
 test_outbox_against_the_model = OutboxMachine.TestCase
 
 
-def outbox_with(bounds: Bounds = BOUNDS, *owners: str) -> Outbox:
+def outbox_with(bounds: OutboxQuotas = BOUNDS, *owners: str) -> Outbox:
     outbox = Outbox(bounds)
     for owner in owners:
         outbox.make(owner, "a").is_open = True
@@ -215,7 +215,7 @@ def publish(outbox: Outbox, batch_id: str, count: int, size_bytes: int = 1, owne
 
 
 def test_the_oldest_is_dropped_beyond_the_bounds_and_counted() -> None:
-    outbox = outbox_with(Bounds(notifications_max=5, size_bytes_max=100), "ann")
+    outbox = outbox_with(OutboxQuotas(notifications_max=5, size_bytes_max=100), "ann")
     (receiver,) = outbox.receivers
     publish(outbox, "b1", 4)
     publish(outbox, "b2", 4)
@@ -245,7 +245,7 @@ def test_a_record_that_was_refused_and_is_there_all_the_same_gives_way() -> None
 
 
 def test_all_together_are_bounded_by_dropping_the_oldest_record() -> None:
-    outbox = outbox_with(Bounds(shares_max=3, all_size_bytes_max=100), "ann", "bob")
+    outbox = outbox_with(OutboxQuotas(shares_max=3, all_size_bytes_max=100), "ann", "bob")
     ann, bob = outbox.receivers
     for number in range(3):
         publish(outbox, f"a{number}", 1)
@@ -257,7 +257,7 @@ def test_all_together_are_bounded_by_dropping_the_oldest_record() -> None:
 
 @pytest.mark.parametrize("window", [1, 2, 10])
 def test_a_record_that_cannot_be_read_is_a_gap(window: int) -> None:
-    outbox = outbox_with(Bounds(), "ann")
+    outbox = outbox_with(OutboxQuotas(), "ann")
     (receiver,) = outbox.receivers
     for batch in range(5):
         publish(outbox, f"b{batch}", 2)
@@ -290,7 +290,7 @@ def test_only_what_was_told_can_be_acknowledged() -> None:
 
 
 def test_receivers_are_bounded_and_their_numbers_are_never_given_again() -> None:
-    outbox = Outbox(Bounds(receivers_max=2))
+    outbox = Outbox(OutboxQuotas(receivers_max=2))
     first, second = outbox.make("ann", "a"), outbox.make("ann", "b")
     with pytest.raises(LimitError):
         outbox.make("ann", "c")

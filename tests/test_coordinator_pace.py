@@ -10,11 +10,11 @@ import pytest
 from pubsub_cluster.coordinator import throttle as pace
 from pubsub_cluster.coordinator.storage.change_log import Committed
 from pubsub_cluster.coordinator.subscriptions import change_queue as changes
-from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeDesk
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.throttle import REST_S_MAX, Pace
+from pubsub_cluster.coordinator.throttle import REST_S_MAX, Throttle
 from pubsub_cluster.coordinator.tuning import catalogue_compaction as epochs
-from pubsub_cluster.coordinator.tuning.catalogue_compaction import LEFTOVERS, EpochDesk
+from pubsub_cluster.coordinator.tuning.catalogue_compaction import LEFTOVERS, CatalogueCompactor
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Op
@@ -40,7 +40,7 @@ class Clock:
         self.worked_s += seconds
         self.now_s += seconds
 
-    def work(self, what: Pace, seconds: float, waited_s: float = 0.0) -> None:
+    def work(self, what: Throttle, seconds: float, waited_s: float = 0.0) -> None:
         what.begin()
         self.worked_s += seconds
         self.now_s += seconds + waited_s
@@ -48,7 +48,7 @@ class Clock:
 
 
 def test_work_gets_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock, third = Clock(monkeypatch), Pace(1 / 3, 1 / 3, always)
+    clock, third = Clock(monkeypatch), Throttle(1 / 3, 1 / 3, always)
     assert third.rest_s(100.0) == 0
 
     clock.work(third, 0.002)  # until 100.002
@@ -65,7 +65,7 @@ def test_work_gets_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_burst_gets_less_than_what_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock, changes = Clock(monkeypatch), Pace(0.25, 0.5, always)
+    clock, changes = Clock(monkeypatch), Throttle(0.25, 0.5, always)
 
     def share_of_the_next(seconds: float) -> float:
         begin_s, worked_s = clock.now_s, clock.worked_s
@@ -108,7 +108,7 @@ def test_changes_rest_after_they_are_staged_and_after_they_are_applied(
     clock, published_s = Clock(monkeypatch), [100.0]
     store: Any = SlowStore(clock)
     registry = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
-    desk = ChangeDesk(
+    desk = ChangeQueue(
         registry, store, lambda key, fields: None, is_in_use=lambda now_s: now_s < published_s[0] + 1
     )
     assert desk.wait_s(100.0) == float("inf"), "there is nothing to do"
@@ -138,10 +138,12 @@ def test_an_epoch_is_tidied_up_in_a_tenth_of_the_time(monkeypatch: pytest.Monkey
             clock.goes(0.001)
 
     given_back = []
-    monkeypatch.setattr(epochs, "give_back_memory", lambda: given_back.append(clock.now_s))
+    monkeypatch.setattr(epochs, "release_memory", lambda: given_back.append(clock.now_s))
     registry: Any = SimpleNamespace(settle=lambda _buckets: False)
     scheduler: Any = SimpleNamespace(is_mapped=False)
-    desk = EpochDesk(registry, scheduler, lambda: None, lambda failed: None, lambda now_s: is_in_use[0])
+    desk = CatalogueCompactor(
+        registry, scheduler, lambda: None, lambda failed: None, lambda now_s: is_in_use[0]
+    )
     assert desk.wait_s(100.0) == float("inf")
     pool = Pool(range(4 * LEFTOVERS))
     desk._leftovers = [pool]

@@ -11,7 +11,7 @@ import orjson
 import pytest
 
 from pubsub_cluster.coordinator.handlers.describe import describe
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions import registry as registry_module
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import (
@@ -198,7 +198,7 @@ def test_metadata_has_no_number_that_json_does_not_have() -> None:
 
 def described(registry: Registry, subscription_id: str) -> dict[str, Any]:
     told: dict[str, Any] = orjson.loads(
-        orjson.dumps(describe(registry, cast(ChangeStore, None), [subscription_id]))
+        orjson.dumps(describe(registry, cast(ChangeLog, None), [subscription_id]))
     )[0]
     return told
 

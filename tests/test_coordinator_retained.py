@@ -11,9 +11,9 @@ import pytest
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.events import retained as desk_module
-from pubsub_cluster.coordinator.events.batch_headers import Form
+from pubsub_cluster.coordinator.events.batch_headers import BatchShape
 from pubsub_cluster.coordinator.events.publish_queue import Publication
-from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.language.errors import BusyError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
@@ -104,7 +104,7 @@ class FakeBackend:
         self.sent: list[Any] = []
         self.spawned = 0
 
-    def attach(self, child: int, desk: RetainedDesk) -> None:
+    def attach(self, child: int, desk: RetainedService) -> None:
         self.desk = desk
 
     def spawn(self, child: int, at_s: float) -> None:
@@ -123,19 +123,19 @@ class FakeBackend:
         self.desk.heard(wire.encode(message))
 
 
-def a_desk() -> tuple[RetainedDesk, FakeBackend]:
+def a_desk() -> tuple[RetainedService, FakeBackend]:
     backend = FakeBackend()
-    return RetainedDesk(ClusterConfig(Path("unused")), backend, lambda: 50), backend  # type: ignore[arg-type]
+    return RetainedService(ClusterConfig(Path("unused")), backend, lambda: 50), backend  # type: ignore[arg-type]
 
 
 def publication(valid_until: int | None = 100) -> Publication:
     payload = payload_from_dicts([{"n": 1}])
-    form = Form(payload.header)
+    form = BatchShape(payload.header)
     key = ("batch", "p", "b")
     return Publication(key, Answer.NONE, False, None, form, payload.buffers, 32, valid_until=valid_until)
 
 
-def ask(desk: RetainedDesk, answered: list[str], name: str = "s", version: int = 7) -> dict[str, Any]:
+def ask(desk: RetainedService, answered: list[str], name: str = "s", version: int = 7) -> dict[str, Any]:
     result: dict[str, Any] = {"ok": True}
     change = Change(version, SUBSCRIBE, 1, name, "o", b'"x = 1"', None, None)
     desk.ask([(0, change)], [result], 10, lambda: answered.append(name))

@@ -13,7 +13,7 @@ from collaborators import with_only
 
 from pubsub_cluster.coordinator import lifecycle as running
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.maintenance.jobs import KeeperDesk
+from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
 from pubsub_cluster.coordinator.server import AGAIN
 from pubsub_cluster.language.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -55,7 +55,7 @@ class Lives:
 
         monkeypatch.setattr(running, "Coordinator", Life)
         monkeypatch.setattr(running, "on_stop", on_stop)
-        monkeypatch.setattr(running, "take_turns", lambda _: True)
+        monkeypatch.setattr(running, "set_time_slice", lambda _: True)
 
 
 def test_no_life_is_kept_when_the_next_begins(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -97,7 +97,12 @@ def test_a_start_that_does_not_fit_says_what_is_too_small(
     resources = SimpleNamespace(data_dir=tmp_path)
     registry: Any = SimpleNamespace(take_over=take_over)
     keeper = with_only(
-        KeeperDesk, store=store, resources=resources, registry=registry, given_schema=EMPTY_SCHEMA, jobs={}
+        MaintenanceService,
+        store=store,
+        resources=resources,
+        registry=registry,
+        given_schema=EMPTY_SCHEMA,
+        jobs={},
     )
 
     class Newest:

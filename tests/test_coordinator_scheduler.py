@@ -18,11 +18,11 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     SpawnWorker,
     WorkerGone,
 )
-from pubsub_cluster.coordinator.scheduling.partition_assignment import deal_partitions
+from pubsub_cluster.coordinator.scheduling.partition_assignment import assign_partitions
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.scheduling.worker_pool import Crew
-from pubsub_cluster.coordinator.tuning.rebuild_policy import FoldPolicy
-from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerDesk, estimate_live
+from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
+from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
+from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState, estimate_live
 from pubsub_cluster.language.errors import PoisonBatchError
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.segments.owner import Owner
@@ -33,13 +33,13 @@ SETUP = wire.Setup(0, 2, "c", "s", "r", "n", 0, {}, {})
 
 
 def test_partitions_are_dealt_evenly() -> None:
-    shard_of = deal_partitions([5.0, 4.0, 3.0, 3.0, 3.0], 2)
+    shard_of = assign_partitions([5.0, 4.0, 3.0, 3.0, 3.0], 2)
     loads = [
         sum(cost for cost, shard in zip([5, 4, 3, 3, 3], shard_of, strict=True) if shard == s) for s in (0, 1)
     ]
     assert sorted(loads) == [8, 10]
-    assert deal_partitions([], 3) == []
-    assert deal_partitions([1.0], 3) == [0]
+    assert assign_partitions([], 3) == []
+    assert assign_partitions([1.0], 3) == [0]
 
 
 def test_a_respawn_loop_backs_off() -> None:
@@ -58,7 +58,7 @@ def test_a_respawn_loop_backs_off() -> None:
 
 
 def test_builds_that_fail_again_and_again_are_tried_again() -> None:
-    desk = TunerDesk(Owner("c", 1, 1), FoldPolicy(30.0))
+    desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0))
     for number in range(2_000):
         desk.building = Build(number, "asked for", 0.0)
         desk.failed(BuildFailed(number, {}), 0.0)
@@ -87,7 +87,7 @@ def test_live_rows_are_counted_or_estimated() -> None:
     [(1, 0, 1.0), (1, 10_000, 1.0), (1_000, 0, 0.05), (1_000, 10_000, 1.0)],
 )
 def test_samples_are_taken_now_and_then(event_count: int, held: int, interval_s: float) -> None:
-    desk = TunerDesk(Owner("c", 1, 1), FoldPolicy(30.0), ready=True)
+    desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0), ready=True)
     desk.policy.sample_count = held
     desk.lend(0, 100.0)
     assert not desk.wants_sample(event_count, 200.0)  # it has not given back what it was lent
@@ -99,7 +99,7 @@ def test_samples_are_taken_now_and_then(event_count: int, held: int, interval_s:
 def test_a_build_that_hung_behind_others_does_not_give_way_to_them_again() -> None:
     catalogue, desk = (
         CatalogueWriter.in_memory(1),
-        TunerDesk(Owner("c0c0c0c0", 1, 1), FoldPolicy(30.0), ready=True),
+        TunerState(Owner("c0c0c0c0", 1, 1), RebuildPolicy(30.0), ready=True),
     )
     waits = []
     for now_s in (0.0, 1_000.0, 2_000.0):
@@ -250,7 +250,7 @@ def test_who_had_had_a_turn_comes_first_after_a_death() -> None:
 
 
 def test_each_worker_of_a_team_has_a_place_of_its_own() -> None:
-    crew = Crew(2, 2)
+    crew = PoolManager(2, 2)
     assert sorted(worker.place for worker in crew.workers.values()) == [0, 1, 2, 3]
     assert [worker.place for worker in crew.resize(2, 3, [4, 5])] == [4, 5]
     assert [worker.place for worker in crew.resize(3, 1, [6, 7, 8])] == [0, 1, 2], "another team"

@@ -15,7 +15,7 @@ from pubsub_cluster.coordinator.notifications.unmatched_events import (
     UNMATCHED_LISTENERS_MAX,
     UNMATCHED_PER_S_MAX,
     UNMATCHED_SIZE_BYTES_MAX,
-    Unmatched,
+    UnmatchedNotifier,
 )
 from pubsub_cluster.language.errors import LimitError
 
@@ -37,7 +37,11 @@ class Wire:
 
 
 def tell(
-    desk: Unmatched, counts: list[int], now_s: float = 0.0, refused: tuple[int, ...] = (), size: int = 1
+    desk: UnmatchedNotifier,
+    counts: list[int],
+    now_s: float = 0.0,
+    refused: tuple[int, ...] = (),
+    size: int = 1,
 ) -> None:
     """Publish events with so many matches each."""
     offsets = np.cumsum([0, *counts]).astype(np.int64)
@@ -66,7 +70,7 @@ def test_each_unmatched_event_is_told_or_counted_as_lost(
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(module, "UNMATCHED_PER_S_MAX", per_s)
         wire = Wire()
-        desk = Unmatched(wire.send)
+        desk = UnmatchedNotifier(wire.send)
         desk.listen(b"c")
         expected: list[int] = []  # indices of unmatched events, by sequence
         now_s = 0.0
@@ -91,7 +95,7 @@ def test_each_unmatched_event_is_told_or_counted_as_lost(
 
 def test_what_is_told_is_bounded_by_time_and_bytes() -> None:
     wire = Wire()
-    desk = Unmatched(wire.send)
+    desk = UnmatchedNotifier(wire.send)
     desk.listen(b"c")
     tell(desk, [0] * (UNMATCHED_PER_S_MAX + 5))
     tell(desk, [0])
@@ -105,7 +109,7 @@ def test_what_is_told_is_bounded_by_time_and_bytes() -> None:
 
 def test_connections_come_and_go() -> None:
     wire = Wire()
-    desk = Unmatched(wire.send)
+    desk = UnmatchedNotifier(wire.send)
     for number in range(UNMATCHED_LISTENERS_MAX):
         assert (
             desk.listen(b"%d" % number)

@@ -9,7 +9,7 @@ import zmq
 from clusters import wait_until
 
 from pubsub_cluster.coordinator.transport.frontend import Frontend
-from pubsub_cluster.coordinator.transport.send_backlog import FOLLOWED_SIZE_BYTES, Unread
+from pubsub_cluster.coordinator.transport.send_backlog import FOLLOWED_SIZE_BYTES, SendBacklog
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 
 
@@ -20,7 +20,7 @@ class Followed:
         self.done = False
 
 
-def send(unread: Unread, identity: bytes, size_bytes: int) -> Followed | None:
+def send(unread: SendBacklog, identity: bytes, size_bytes: int) -> Followed | None:
     """Send if there is room; return the tracker, or None where there is none."""
     if not unread.has_room(identity, size_bytes):
         return None
@@ -30,7 +30,7 @@ def send(unread: Unread, identity: bytes, size_bytes: int) -> Followed | None:
 
 
 def test_a_peer_has_its_bound_and_gets_room_again() -> None:
-    unread = Unread(10 * FOLLOWED_SIZE_BYTES, 100 * FOLLOWED_SIZE_BYTES)
+    unread = SendBacklog(10 * FOLLOWED_SIZE_BYTES, 100 * FOLLOWED_SIZE_BYTES)
     sent = []
     while (tracker := send(unread, b"slow", FOLLOWED_SIZE_BYTES)) is not None:
         sent.append(tracker)
@@ -43,7 +43,7 @@ def test_a_peer_has_its_bound_and_gets_room_again() -> None:
 
 
 def test_small_messages_are_counted_too() -> None:
-    unread = Unread(4 * FOLLOWED_SIZE_BYTES, 100 * FOLLOWED_SIZE_BYTES)
+    unread = SendBacklog(4 * FOLLOWED_SIZE_BYTES, 100 * FOLLOWED_SIZE_BYTES)
     count = 0
     while send(unread, b"slow", 1_000) is not None:
         count += 1
@@ -53,7 +53,7 @@ def test_small_messages_are_counted_too() -> None:
 
 def test_small_messages_are_counted_too_while_others_hold_much() -> None:
     """Then it is asked before every message what has left: what a peer holds is not forgotten over that."""
-    unread = Unread(4 * FOLLOWED_SIZE_BYTES, 8 * FOLLOWED_SIZE_BYTES)
+    unread = SendBacklog(4 * FOLLOWED_SIZE_BYTES, 8 * FOLLOWED_SIZE_BYTES)
     for name in (b"a", b"b"):
         assert send(unread, name, 4 * FOLLOWED_SIZE_BYTES) is not None
     count = 0
@@ -64,7 +64,7 @@ def test_small_messages_are_counted_too_while_others_hold_much() -> None:
 
 
 def test_what_is_larger_than_the_bound_goes_to_a_peer_that_has_read_everything() -> None:
-    unread = Unread(FOLLOWED_SIZE_BYTES, FOLLOWED_SIZE_BYTES)
+    unread = SendBacklog(FOLLOWED_SIZE_BYTES, FOLLOWED_SIZE_BYTES)
     tracker = send(unread, b"a", 50 * FOLLOWED_SIZE_BYTES)
     assert tracker is not None
     assert send(unread, b"a", 50 * FOLLOWED_SIZE_BYTES) is None
@@ -73,7 +73,7 @@ def test_what_is_larger_than_the_bound_goes_to_a_peer_that_has_read_everything()
 
 
 def test_all_together_have_a_bound_and_readers_do_not_suffer_from_it() -> None:
-    unread = Unread(100 * FOLLOWED_SIZE_BYTES, 512 * FOLLOWED_SIZE_BYTES)
+    unread = SendBacklog(100 * FOLLOWED_SIZE_BYTES, 512 * FOLLOWED_SIZE_BYTES)
     for number in range(60):
         while send(unread, b"slow%d" % number, FOLLOWED_SIZE_BYTES) is not None:
             pass
@@ -89,7 +89,7 @@ def test_all_together_have_a_bound_and_readers_do_not_suffer_from_it() -> None:
 )
 def test_the_more_peers_the_more_often_one_is_followed(peers: int, size_bytes: int) -> None:
     """So that, however many there are, no more than an eighth of the bound over all goes unseen."""
-    unread = Unread(128 << 20, 512 << 20)
+    unread = SendBacklog(128 << 20, 512 << 20)
     for number in range(peers):
         unread.sent(b"peer%d" % number, 1, None)
     assert not unread.is_due(b"peer0", size_bytes - 2)
@@ -99,7 +99,7 @@ def test_the_more_peers_the_more_often_one_is_followed(peers: int, size_bytes: i
 @pytest.mark.parametrize("size_bytes", [2_000, 300_000])
 def test_sockets_that_nobody_reads_stop_at_the_bound(tmp_path: Path, size_bytes: int) -> None:
     frontend = Frontend([f"ipc://{tmp_path}/s"], DEFAULT_LIMITS)
-    frontend.unread = Unread(2 << 20, 4 << 20)
+    frontend.unread = SendBacklog(2 << 20, 4 << 20)
     context = zmq.Context()
     peers = {}
     try:

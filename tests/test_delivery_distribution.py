@@ -13,22 +13,22 @@ from pubsub_cluster.benchmarks.delivery import account
 from pubsub_cluster.coordinator.delivery.multicast.distribution import (
     DeliveryCosts,
     Members,
-    Rule,
+    MulticastRule,
     decide,
     least_interested,
 )
 from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.notifications.notifications import Told
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 
 NUMBERS = 7
 
 
-def told_of(interested: dict[int, set[int]]) -> Told:
+def told_of(interested: dict[int, set[int]]) -> NotificationBatch:
     """Return what tells numbers of events; of matches there is none."""
     pairs = [(event, number) for event in sorted(interested) for number in sorted(interested[event])]
     event, number = np.array(pairs, np.int64).reshape(-1, 2).T
     none = np.zeros(0, np.int64)
-    return Told(
+    return NotificationBatch(
         event,
         number.astype(np.int32),
         np.zeros(len(event), np.uint64),
@@ -42,7 +42,7 @@ def members_of(members: dict[int, set[int]]) -> Members:
     return Members({group: np.array(sorted(numbers), np.int32) for group, numbers in members.items()})
 
 
-def plain_way(interested: set[int], members: dict[int, set[int]], group: int, rule: Rule) -> int:
+def plain_way(interested: set[int], members: dict[int, set[int]], group: int, rule: MulticastRule) -> int:
     """The method for one event, in the order of its words."""
     everybody = members[EVERYBODY]
     if (
@@ -57,7 +57,7 @@ def plain_way(interested: set[int], members: dict[int, set[int]], group: int, ru
     return group if plainly_pays(heard, len(members[group]), rule) else UNICAST
 
 
-def plainly_pays(heard: int, size: int, rule: Rule) -> bool:
+def plainly_pays(heard: int, size: int, rule: MulticastRule) -> bool:
     if not heard:
         return False
     if rule.threshold is not None:
@@ -68,7 +68,7 @@ def plainly_pays(heard: int, size: int, rule: Rule) -> bool:
 
 numbers = st.sets(st.integers(0, NUMBERS - 1), max_size=NUMBERS)
 costs = st.builds(DeliveryCosts, *[st.sampled_from((1.0, 2.0, 4.0, 16.0))] * 3)
-rules = st.builds(Rule, st.none() | st.sampled_from((0.0, 0.25, 0.5, 0.75, 1.0)), costs)
+rules = st.builds(MulticastRule, st.none() | st.sampled_from((0.0, 0.25, 0.5, 0.75, 1.0)), costs)
 
 
 @given(
@@ -79,7 +79,7 @@ rules = st.builds(Rule, st.none() | st.sampled_from((0.0, 0.25, 0.5, 0.75, 1.0))
     rule=rules,
 )
 def test_each_event_goes_the_way_of_the_words(
-    events: dict[int, tuple[set[int], int]], groups: list[set[int]], rule: Rule
+    events: dict[int, tuple[set[int], int]], groups: list[set[int]], rule: MulticastRule
 ) -> None:
     members = dict(enumerate(groups))
     interested = {event: heard for event, (heard, _) in events.items()}
@@ -116,8 +116,8 @@ def test_a_threshold_of_nothing_is_pure_multicast_and_above_all_shares_pure_unic
     told = told_of({0: {1}, 1: {1, 2, 3}, 2: {9}})
     members = members_of({0: {1, 2, 3, 4}, 1: {1, 2, 3, 4}})
     group = np.array([1, 1, 1], np.int32)
-    assert decide(told, members, group, Rule(0.0)).tolist() == [1, 1, UNICAST], "9 is no member"
-    assert decide(told, members, group, Rule(1.0)).tolist() == [UNICAST] * 3
+    assert decide(told, members, group, MulticastRule(0.0)).tolist() == [1, 1, UNICAST], "9 is no member"
+    assert decide(told, members, group, MulticastRule(1.0)).tolist() == [UNICAST] * 3
 
 
 @pytest.mark.parametrize(("heard", "way"), [(4, UNICAST), (5, 1)])
@@ -125,11 +125,11 @@ def test_by_default_a_record_goes_out_where_it_is_cheaper(heard: int, way: int) 
     """With u = 10, g = 20 and w = 2: 12 s >= 20 + 2 * 20 from 5 of 20 members on."""
     told = told_of({0: set(range(heard))})
     members = members_of({0: set(range(40)), 1: set(range(20))})
-    rule = Rule(None, DeliveryCosts(10.0, 20.0, 2.0))
+    rule = MulticastRule(None, DeliveryCosts(10.0, 20.0, 2.0))
     assert decide(told, members, np.array([1], np.int32), rule).tolist() == [way]
 
 
 def test_nobody_has_joined() -> None:
     told = told_of({3: {0, 1}})
-    assert decide(told, Members({}), np.array([1], np.int32), Rule(0.0)).tolist() == [UNICAST]
+    assert decide(told, Members({}), np.array([1], np.int32), MulticastRule(0.0)).tolist() == [UNICAST]
     assert account(told, Members({}), np.array([UNICAST], np.int32)).unicasts == 2

@@ -18,8 +18,8 @@ from pubsub_cluster.coordinator.delivery.multicast.groups import (
     LOOK_S,
     SETTLE_S,
     SETTLE_S_MAX,
-    GroupDesk,
-    Situation,
+    GroupingInput,
+    GroupManager,
 )
 from pubsub_cluster.coordinator.delivery.multicast.membership import (
     EVERYBODY,
@@ -48,7 +48,7 @@ class Cluster:
     def __init__(self) -> None:
         self.owner = current_owner(CLUSTER)
         self.listeners, self.membership = Listeners(), Membership()
-        self.desk = GroupDesk(self.owner, self.listeners, self.membership, EMPTY_SCHEMA, DEFAULT_LIMITS)
+        self.desk = GroupManager(self.owner, self.listeners, self.membership, EMPTY_SCHEMA, DEFAULT_LIMITS)
         # Numbers are given in the order of listening, catalogue owners in the order of subscribing.
         self.catalogue = owned_catalogue([(f"o{at}", QUARTERS[at % 4]) for at in reversed(range(8))])
         self.layout, self.sampled_events = 1, len(EVENTS)
@@ -77,7 +77,7 @@ class Cluster:
 
     def wanted(self, pause_s: float = LOOK_S) -> FormGroups | None:
         self.now_s += pause_s
-        situation = Situation(self.catalogue, 0, self.layout, self.sampled_events)
+        situation = GroupingInput(self.catalogue, 0, self.layout, self.sampled_events)
         return self.desk.wanted(situation, self.now_s)
 
     def settle(self) -> FormGroups | None:

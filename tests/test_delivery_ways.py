@@ -20,8 +20,8 @@ from test_coordinator_delivery import Rows, merged_of
 
 from pubsub_cluster.client.notifications import head_of, notifications_from_push, notifications_from_record
 from pubsub_cluster.client.transport.ordering import Ordering
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Rule
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.membership import (
     INVITE_AFTER_S,
     JOIN_S_MAX,
@@ -109,7 +109,7 @@ class Delivering(RuleBasedStateMachine):
         self.ears = [Ear(number) for number in range(CONNECTIONS)]
         wire: Any = Wire(self.ears)
         self.multicast = Multicast(self.send, lambda _life: wire)
-        self.desk = DeliveryDesk(self.send, self.multicast)
+        self.desk = Dispatcher(self.send, self.multicast)
         self.catalogue: Any = Catalogue([row // ROWS_OF_OWNER for row in range(OWNERS * ROWS_OF_OWNER)])
         self.now_s = 0.0
         self.batches = self.generations = 0
@@ -160,7 +160,7 @@ class Delivering(RuleBasedStateMachine):
 
     @rule(events=EVENTS, threshold=st.sampled_from([0.0, 0.5, 1.0]))
     def publish(self, events: list[tuple[set[int], int]], threshold: float) -> None:
-        self.multicast.rule = Rule(threshold)
+        self.multicast.rule = MulticastRule(threshold)
         self.batches += 1
         batch_id = f"b{self.batches}"
         groups = [group for _, group in events]

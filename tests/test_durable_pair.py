@@ -12,7 +12,7 @@ from test_coordinator_outbox import Disk
 from pubsub_cluster.client.durable import Receipts
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Staged
-from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 
 Key = tuple[str, int]
@@ -40,7 +40,7 @@ class PairMachine(RuleBasedStateMachine):
     # ---- the cluster ---------------------------------------------------------------------------
 
     def start_coordinator(self) -> None:
-        self.outbox = Outbox(Bounds())
+        self.outbox = Outbox(OutboxQuotas())
         rows, records = self.disk.receivers.values(), list(self.disk.records.values())
         self.outbox.restore(rows, records, self.disk.last_receiver)
         self.to_receiver: list[Notification] = []

@@ -72,7 +72,7 @@ def test_a_full_engine_takes_endless_changes() -> None:
 
 
 def test_a_few_large_dead_rows_do_not_fill_the_catalogue(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalogue_store, "CAPACITY_LEAST", catalogue_store.CAPACITY_LEAST._replace(heap=1))
+    monkeypatch.setattr(catalogue_store, "CAPACITY_MIN", catalogue_store.CAPACITY_MIN._replace(heap=1))
     engine, text = Engine(rows_max=50), "x" * 50_000
     engine.subscribe("a = 1", id="s")
     made = engine.update_many({"id": "s", "expr": f'a = "{n}{text}"'} for n in range(30))

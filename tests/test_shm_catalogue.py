@@ -280,7 +280,7 @@ def test_no_memory_changes_nothing(owner: Owner, monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_full_pool_refuses_what_needs_more_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalogue_store, "CAPACITY_LEAST", CatalogueCounts(*[64] * 10))
+    monkeypatch.setattr(catalogue_store, "CAPACITY_MIN", CatalogueCounts(*[64] * 10))
     writer = CatalogueWriter.in_memory(5)
     clause = tuple(range(0, 2 * 52, 2))
     form = NormalForm(tuple(Predicate(PredicateKind.EXISTS, str(n)) for n in range(52)), (clause,))

@@ -35,12 +35,12 @@ def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_chang
 
     def inner() -> None:
         seen["inner"] = turn_us_now()
-        lifeline.take_turns(lifeline.SYSTEM_TURN_US)
+        lifeline.set_time_slice(lifeline.DEFAULT_SLICE_US)
         seen["again"] = turn_us_now()
 
     def outer() -> None:
         nice = os.getpriority(os.PRIO_PROCESS, 0)
-        seen["taken"] = lifeline.take_turns(lifeline.SHORT_TURN_US)
+        seen["taken"] = lifeline.set_time_slice(lifeline.SHORT_SLICE_US)
         thread = threading.Thread(target=inner)
         thread.start()
         thread.join()
@@ -53,13 +53,13 @@ def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_chang
     thread.join()
     assert turn_us_now() == seen["again"] == before
     if seen["taken"] and before:  # Linux before 6.12 tells 0, whatever was asked for
-        assert seen["inner"] == lifeline.SHORT_TURN_US
+        assert seen["inner"] == lifeline.SHORT_SLICE_US
 
 
 def test_gentle_work_is_done_at_low_priority_and_nothing_else_is() -> None:
     before = os.getpriority(os.PRIO_PROCESS, 0)
     found = lifeline.gently(lambda: (os.getpriority(os.PRIO_PROCESS, 0), threading.current_thread()))
-    assert found[0] == max(before, lifeline.GENTLE_NICENESS)
+    assert found[0] == max(before, lifeline.BACKGROUND_NICENESS)
     assert found[1] is not threading.current_thread()
     assert os.getpriority(os.PRIO_PROCESS, 0) == before
     with pytest.raises(ZeroDivisionError):
@@ -175,7 +175,7 @@ lifeline.leave(3)
 """
     command = [sys.executable, "-c", script]
     done = subprocess.run(command, env=child_environment(), capture_output=True, text=True, timeout=60.0)
-    nice = max(os.getpriority(os.PRIO_PROCESS, 0), lifeline.GENTLE_NICENESS)
+    nice = max(os.getpriority(os.PRIO_PROCESS, 0), lifeline.BACKGROUND_NICENESS)
     assert (done.returncode, done.stdout) == (3, f"[{nice}, {nice}]"), done.stderr
 
 

@@ -15,8 +15,8 @@ from pubsub_cluster.shm.segments.segment import Segment, current_owner
 from pubsub_cluster.system.memory import (
     FORGOTTEN_BYTES,
     forget_pages,
-    give_back_code,
-    give_back_memory,
+    release_code_pages,
+    release_memory,
     untouched_zeros,
 )
 
@@ -41,17 +41,17 @@ def test_code_that_is_given_back_comes_back_when_it_is_used() -> None:
     text = "define i32 @f() {\n  ret i32 1\n}\n"
     llvmlite.binding.parse_assembly(text)
     before = resident_code_kb("libllvmlite")
-    give_back_code("libllvmlite")
+    release_code_pages("libllvmlite")
     assert resident_code_kb("libllvmlite") < before
     assert llvmlite.binding.parse_assembly(text).get_function("f").name == "f"
-    give_back_code("no such library")
-    give_back_memory()
+    release_code_pages("no such library")
+    release_memory()
 
 
 THREAD_WORKS = """
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from pubsub_cluster.system.memory import give_back_memory, use_one_heap
+from pubsub_cluster.system.memory import release_memory, use_one_heap
 
 def anonymous_kb():
     lines = Path("/proc/self/status").read_text().splitlines()
@@ -66,7 +66,7 @@ use_one_heap()
 before = anonymous_kb()
 with ThreadPoolExecutor(1) as thread:
     at_work = thread.submit(work).result()
-give_back_memory()
+release_memory()
 print(at_work - before, anonymous_kb() - before)
 """
 
@@ -82,7 +82,7 @@ def test_what_a_thread_has_freed_goes_back_whole() -> None:
 LARGE_PAGES = """
 from pathlib import Path
 import numpy as np
-from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.system.memory import release_memory
 
 def asks_for_large_pages():
     is_heap = False
@@ -98,7 +98,7 @@ array = np.ones(20 << 20, np.uint8)
 stays = np.ones(3 << 20, np.uint8)  # behind it: the heap cannot end before
 before = asks_for_large_pages()
 del array
-give_back_memory()
+release_memory()
 print(int(before), int(asks_for_large_pages()))
 """
 

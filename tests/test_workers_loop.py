@@ -100,7 +100,7 @@ def test_a_layout_that_cannot_be_mapped_is_said_and_the_worker_goes_on(monkeypat
 def given_back(monkeypatch: Any) -> list[bool]:
     """What a loop has given back of its heap."""
     calls: list[bool] = []
-    monkeypatch.setattr("pubsub_cluster.workers.loop.give_back_memory", lambda: calls.append(True))
+    monkeypatch.setattr("pubsub_cluster.workers.loop.release_memory", lambda: calls.append(True))
     return calls
 
 

@@ -17,7 +17,7 @@ from pubsub_cluster.language.arrays import I4, U1
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.index.layout import LayoutArrays, freeze_layout, layout_info
-from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner.model.access import program_access
 from pubsub_cluster.tuner.model.configuration import Configuration, check_configuration
 from pubsub_cluster.tuner.model.constants import CostConstants
@@ -224,12 +224,12 @@ def _pack(
     order = residual_order(predicates, ways)
     blob = BlobWriter(4 * work.source.clause_count + 1024)
     packer = TablePacker(predicates, ways, lookup, cells, order, partition_count, blob, row_once)
-    give_back_memory()  # Without this what the steps leave behind adds up to more than the result.
+    release_memory()  # Without this what the steps leave behind adds up to more than the result.
     for table in tables:
         mine = by_table.pop()
         row = work.source.rows_of(mine)
         rows.add(packer.add(work.clauses(mine), row, table.codes, table.radix))
-        give_back_memory()
+        release_memory()
     mine = by_table.pop()
     row = work.source.rows_of(mine)
     entries = slot_entries(work.clauses(mine), row, ways, order, _program_slots(work), row_once)

@@ -89,7 +89,7 @@ def write_epoch(
     try:
         made, numbers = copy_live_rows(catalogue.columns, counts, moment[0], store, moment[1])
         # Ahead of the coordinator's next rows: here nobody waits for pages.
-        CatalogueWriter(store, made).ensure_room(NO_COUNTS)
+        CatalogueWriter(store, made).ensure_capacity(NO_COUNTS)
         moved = _write_numbers(numbers, epoch, owner)
     except BaseException:
         store.family.unlink()

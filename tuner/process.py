@@ -31,8 +31,8 @@ from pubsub_cluster.shm.segments.owner import Owner, unlink_segment
 from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.memory import give_back_memory, use_one_heap
-from pubsub_cluster.system.process import SYSTEM_TURN_US, gently, leave, take_turns, tie_to_parent
+from pubsub_cluster.system.memory import release_memory, use_one_heap
+from pubsub_cluster.system.process import DEFAULT_SLICE_US, gently, leave, set_time_slice, tie_to_parent
 from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.deferred_release import HeldSegments
@@ -120,11 +120,11 @@ class TunerLoop:
                     gently(functools.partial(self._fold, message))
                 else:
                     self._fold(message)
-                gently(give_back_memory)
+                gently(release_memory)
             case wire.FormGroups():
                 self._delivery = self._delivery or Measurement(DELIVERY_MEASURE_MODULE)  # not gently either
                 gently(functools.partial(self._form_groups, message))
-                gently(give_back_memory)
+                gently(release_memory)
             case wire.DropSegment(segment):
                 self._held.drop(segment)
             case wire.TunerShutdown():
@@ -138,7 +138,7 @@ class TunerLoop:
             for name in names:
                 self._catalogues.drop(name)
                 self._held.let_go(name)
-            give_back_memory()
+            release_memory()
 
         if over := self._held.over(now_s):
             gently(functools.partial(free, over))
@@ -325,7 +325,7 @@ def main(argv: list[str] | None = None) -> int:
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
     use_one_heap()
-    take_turns(SYSTEM_TURN_US)  # its parent's are short
+    set_time_slice(DEFAULT_SLICE_US)  # its parent's are short
     configure_logging("tuner")
     return TunerLoop(options.endpoint).run()
 

@@ -22,7 +22,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import attach_layout
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.system.memory import forget_pages, give_back_memory, keep_memory
+from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memory
 from pubsub_cluster.system.process import gently
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
@@ -123,7 +123,7 @@ class WorkerLoop:
                 self._count_busy(now_us())
         if self._has_freed and not self._swap.is_pending:  # there was nothing to do for a second
             self._has_freed = False
-            give_back_memory()
+            release_memory()
 
     @fault_point("worker.message")
     def _do(self, action: Action) -> None:
@@ -186,7 +186,7 @@ class WorkerLoop:
         self._catalogues = Catalogues(setup.catalogue_segment)
         gently(self._warm_up) if self._is_gentle else self._warm_up()
         gc.freeze()  # a compiler's modules stay: looking through them would hold a batch up for 0.1 s
-        give_back_memory()
+        release_memory()
         self._counted_ns = time.process_time_ns()
         self._say(wire.Ready((now_us() - started_us) // 1_000, self._pinned_cpu))
 

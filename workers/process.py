@@ -12,7 +12,7 @@ import importlib
 import logging
 
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.process import SHORT_TURN_US, gently, leave, pin_to, take_turns, tie_to_parent
+from pubsub_cluster.system.process import SHORT_SLICE_US, gently, leave, pin_to, set_time_slice, tie_to_parent
 
 log = logging.getLogger("pubsub_cluster.worker")
 
@@ -28,7 +28,7 @@ def main(argv: list[str] | None = None) -> int:
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
     pinned = pin_to(options.cpu)
-    take_turns(SHORT_TURN_US)
+    set_time_slice(SHORT_SLICE_US)
     configure_logging(f"worker-{options.worker}")
     if options.cpu is not None and pinned is None:
         log.warning("cannot pin to CPU %d here; running unpinned", options.cpu)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from pubsub_cluster import Cluster, Engine
-from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.system.memory import release_memory
 
 BATCH = 1_000
 BATCH_BYTES = 4_000_000  # the default limit of 4 MiB also covers the line offsets
@@ -83,7 +83,7 @@ class EngineDriver:
 
     def collect(self) -> None:
         gc.collect()
-        give_back_memory()
+        release_memory()
 
 
 class ClusterDriver(EngineDriver):

@@ -163,16 +163,16 @@ class _Run:
         from pubsub_cluster.sigma_rules.detection.detector import Detector
         from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
         from pubsub_cluster.sigma_rules.detection.report import Totals
-        from pubsub_cluster.system.memory import give_back_code, give_back_memory
+        from pubsub_cluster.system.memory import release_code_pages, release_memory
 
         engine = Engine(sampling=False)
-        give_back_code(COMPILER)
+        release_code_pages(COMPILER)
         matcher = EngineMatcher(engine, self.book)
         # What loading leaves is here to stay: collections need not look at it again.
         gc.collect()
         gc.freeze()
-        give_back_memory()
-        give_back_code(COMPILER)
+        release_memory()
+        release_code_pages(COMPILER)
         self.totals = Totals(self.book.rules)
         return Detector(self.book.expressions, matcher, self.on_bad, self.book.form(renamed, table))
 

@@ -14,13 +14,13 @@ import numpy as np
 import orjson
 
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
-from pubsub_cluster.coordinator.delivery.durable.service import DurableDesk
-from pubsub_cluster.coordinator.delivery.multicast.sender import Bools, Locate, Multicast
-from pubsub_cluster.coordinator.notifications.delivery_counters import SentCounters
-from pubsub_cluster.coordinator.notifications.listeners import NOBODY, Listener, Listeners
-from pubsub_cluster.coordinator.notifications.notifications import Told, tell
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.multicast.sender import Bools, GroupLocator, Multicast
+from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
+from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listener, Listeners
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch, build_notifications
 from pubsub_cluster.coordinator.notifications.shard_merge import Merged
-from pubsub_cluster.coordinator.notifications.unmatched_events import Unmatched
+from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.messages import Buffer, notify_frames
@@ -32,7 +32,7 @@ KEEP_ALIVE_S = 30.0
 Texts: TypeAlias = dict[int, bytes]  # of events, by their index
 
 
-class DeliveryDesk:
+class Dispatcher:
     """Who listens, and what is sent to them.
 
     Parameters
@@ -47,9 +47,9 @@ class DeliveryDesk:
     ----------
     sent, dropped : int
         Notifications since the start.
-    durable : DurableDesk or None
+    durable : DurableService or None
         Set once there is one.
-    unmatched : Unmatched
+    unmatched : UnmatchedNotifier
         Who listens for events that match nobody.
     """
 
@@ -59,9 +59,9 @@ class DeliveryDesk:
         self._send = send
         self.multicast = Multicast(send, None) if multicast is None else multicast
         self.listeners = Listeners()
-        self.counters = SentCounters()
-        self.unmatched = Unmatched(send)
-        self.durable: DurableDesk | None = None
+        self.counters = DeliveryCounters()
+        self.unmatched = UnmatchedNotifier(send)
+        self.durable: DurableService | None = None
         self.sent = 0
         self.dropped = 0
         self._swept_at_s = 0.0
@@ -99,7 +99,7 @@ class DeliveryDesk:
     def unlisten(self, identity: bytes, owner: str) -> None:
         """Stop telling a connection; one that does not listen is no error."""
         number = self.listeners.remove(identity, owner)
-        if number != NOBODY:
+        if number != NO_OWNER:
             self.multicast.membership.leaves(identity, number)
 
     def keep(self, owner: str, on: bool) -> None:
@@ -121,7 +121,7 @@ class DeliveryDesk:
     def sweep(self) -> None:
         """Send everybody a notification without events, and forget who is gone."""
         for listener in self.listeners:
-            self._push(listener, NOBODY, {"publisher": "", "batch_id": ""}, [])
+            self._push(listener, NO_OWNER, {"publisher": "", "batch_id": ""}, [])
         self.unmatched.sweep()
 
     def notify(
@@ -132,21 +132,21 @@ class DeliveryDesk:
         publisher: str,
         batch_id: str,
         events_json: Callable[[list[int]], list[bytes]],
-        locate: Locate | None = None,
+        locate: GroupLocator | None = None,
     ) -> int:
         """Tell every listener its matches of one publication, each notification by one way.
 
         Each event is encoded once, whoever hears of it. When a publication would tell more than
         `NOTIFIED_SIZE_BYTES_MAX`, the owners beyond are dropped and told so later.
 
-        Returns the record that the publisher's answer waits for (`DurableDesk.keep`), 0: none.
+        Returns the record that the publisher's answer waits for (`DurableService.keep`), 0: none.
 
         Raises
         ------
         BusyError, LimitError, StoreError
             It cannot be kept for durable receivers; nobody was told.
         """
-        told = tell(merged, self.listeners, catalogue, owner_count)
+        told = build_notifications(merged, self.listeners, catalogue, owner_count)
         if told is None:
             return 0
         events = told.events.tolist()
@@ -162,7 +162,12 @@ class DeliveryDesk:
         return record
 
     def _tell_the_others(
-        self, told: Told, gone: Bools, catalogue: CatalogueReader, fields: dict[str, Any], event_json: Texts
+        self,
+        told: NotificationBatch,
+        gone: Bools,
+        catalogue: CatalogueReader,
+        fields: dict[str, Any],
+        event_json: Texts,
     ) -> None:
         """Tell by unicast what has not gone with a record, and who has not joined."""
         heard = gone * self.multicast.membership.joined_counts(told.number)
@@ -184,7 +189,7 @@ class DeliveryDesk:
 
     def _keep(
         self,
-        told: Told,
+        told: NotificationBatch,
         catalogue: CatalogueReader,
         publisher: str,
         batch_id: str,
@@ -229,7 +234,7 @@ class DeliveryDesk:
         self.counters.dropped(number, notifications)
 
 
-def _by_number(told: Told, chosen: I8) -> Iterator[tuple[int, list[int]]]:
+def _by_number(told: NotificationBatch, chosen: I8) -> Iterator[tuple[int, list[int]]]:
     """Yield each number with those of its entries that are chosen, in order."""
     order = chosen[np.argsort(told.number[chosen], kind="stable")]
     if not len(order):
@@ -240,7 +245,7 @@ def _by_number(told: Told, chosen: I8) -> Iterator[tuple[int, list[int]]]:
 
 
 def _body(
-    told: Told, entries: list[int], catalogue: CatalogueReader, event_json: Texts
+    told: NotificationBatch, entries: list[int], catalogue: CatalogueReader, event_json: Texts
 ) -> tuple[list[dict[str, Any]], int]:
     """Return the events of a push and about how many bytes they take."""
     body: list[dict[str, Any]] = []
@@ -261,7 +266,7 @@ def _body(
     return body, size_bytes
 
 
-def _matches(told: Told, entry: int, catalogue: CatalogueReader) -> tuple[list[int], list[str]]:
+def _matches(told: NotificationBatch, entry: int, catalogue: CatalogueReader) -> tuple[list[int], list[str]]:
     """Return handles and ids of an entry."""
     matches = slice(int(told.offsets[entry]), int(told.offsets[entry + 1]))
     ids = [catalogue.subscription_id(row) for row in told.rows[matches].tolist()]

@@ -29,7 +29,7 @@ HEADS_SIZE_BYTES_MAX = 1 << 18
 _ITEM_BYTES = {**INTEGER_BYTES, "float64": 8}
 
 
-class Form:
+class BatchShape:
     """A form of batches.
 
     Parameters
@@ -108,7 +108,7 @@ class Form:
         return known
 
 
-class Forms:
+class BatchShapeCache:
     """The forms that were seen lately.
 
     Parameters
@@ -119,10 +119,10 @@ class Forms:
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        self._known: dict[tuple[bytes, bytes], Form] = {}
+        self._known: dict[tuple[bytes, bytes], BatchShape] = {}
         self._size_bytes = 0
 
-    def of(self, batch: msgspec.Raw, sizes: msgspec.Raw | msgspec.UnsetType) -> Form:
+    def of(self, batch: msgspec.Raw, sizes: msgspec.Raw | msgspec.UnsetType) -> BatchShape:
         """Return the form of a request, its fields ``batch`` and ``sizes`` as they came.
 
         Raises
@@ -138,11 +138,11 @@ class Forms:
             given = _read(key[1]) if key[1] else None
             if key[1] and not isinstance(given, list):
                 raise ProtocolError("`sizes` is not a list of sizes", seen=type(given).__name__)
-            form = Form(header, given)
+            form = BatchShape(header, given)
             self._keep(key, form)
         return form
 
-    def _keep(self, key: tuple[bytes, bytes], form: Form) -> None:
+    def _keep(self, key: tuple[bytes, bytes], form: BatchShape) -> None:
         size_bytes = len(key[0]) + len(key[1])
         if size_bytes <= FORM_KEPT_SIZE_BYTES_MAX:
             if len(self._known) >= FORMS_MAX or self._size_bytes + size_bytes > FORMS_SIZE_BYTES_MAX:

@@ -18,9 +18,9 @@ from typing import Any, TypeAlias
 import msgspec
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupDesk
-from pubsub_cluster.coordinator.events.batch_headers import Forms
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
+from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication, joined
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.notifications.shard_merge import (
@@ -31,7 +31,7 @@ from pubsub_cluster.coordinator.notifications.shard_merge import (
     match_counts,
     merge_pages,
 )
-from pubsub_cluster.coordinator.storage.clock import Clock, check_instant
+from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, PubSubError
 from pubsub_cluster.language.values import check_name
@@ -83,15 +83,15 @@ class OpenBatch(msgspec.Struct):
 Answered: TypeAlias = list[tuple[Publication, Reply]]
 
 
-class BatchDesk:
+class BatchService:
     """Takes batches in and answers them.
 
     Parameters
     ----------
     config : ClusterConfig
     slab : BatchSlab
-    delivery : DeliveryDesk
-    groups : GroupDesk
+    delivery : Dispatcher
+    groups : GroupManager
     matched : MatchCounters
     clock : Clock
     """
@@ -100,8 +100,8 @@ class BatchDesk:
         self,
         config: ClusterConfig,
         slab: BatchSlab,
-        delivery: DeliveryDesk,
-        groups: GroupDesk,
+        delivery: Dispatcher,
+        groups: GroupManager,
         matched: MatchCounters,
         clock: Clock,
     ) -> None:
@@ -111,7 +111,7 @@ class BatchDesk:
         self._groups = groups
         self._matched = matched
         self._clock = clock
-        self._forms = Forms(config.limits)
+        self._forms = BatchShapeCache(config.limits)
         self.open: dict[int, OpenBatch] = {}
 
     def key(self, request: PublishRequest) -> tuple[str, str, str]:
@@ -138,7 +138,7 @@ class BatchDesk:
         form = self._forms.of(header.batch, header.sizes)
         size_bytes = form.check(request.buffers, self._config.limits)
         if header.valid_until is not None:
-            check_instant("valid_until", header.valid_until)
+            check_timestamp("valid_until", header.valid_until)
         told = (answer, bool(header.ids), header.at)
         return Publication(key, *told, form, request.buffers, size_bytes, valid_until=header.valid_until)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import orjson
 
-from pubsub_cluster.coordinator.events.batches import BatchDesk, OpenBatch
+from pubsub_cluster.coordinator.events.batches import BatchService, OpenBatch
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -18,7 +18,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 @fault_point("poison.write")
-def keep_poison(resources: Resources, batches: BatchDesk, batch_no: int) -> None:
+def save_poison_batch(resources: Resources, batches: BatchService, batch_no: int) -> None:
     """Keep a batch that killed its worker twice, for diagnosis; at most `POISON_FILES_MAX` of them.
 
     Keeping it is a courtesy: where the disk is full, it is not kept.
@@ -37,7 +37,7 @@ def keep_poison(resources: Resources, batches: BatchDesk, batch_no: int) -> None
             path.unlink(missing_ok=True)
 
 
-def _write_batch(path: Path, batches: BatchDesk, batch: OpenBatch) -> None:
+def _write_batch(path: Path, batches: BatchService, batch: OpenBatch) -> None:
     header, buffers = batches.payload(batch)
     (publication,) = batch.group  # a group is divided, never refused
     _, publisher, batch_id = publication.key

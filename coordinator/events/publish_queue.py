@@ -24,7 +24,7 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.coordinator.events.batch_headers import Form
+from pubsub_cluster.coordinator.events.batch_headers import BatchShape
 from pubsub_cluster.language.errors import BusyError
 from pubsub_cluster.protocol.messages import Answer, Buffer
 
@@ -50,7 +50,7 @@ class Publication(msgspec.Struct):
     ids : bool
     at : int or None
         Its time, where the clock is injected.
-    form : Form
+    form : BatchShape
         What its header says.
     frames : sequence of bytes-like
         The buffers, or one frame that has them all.
@@ -66,7 +66,7 @@ class Publication(msgspec.Struct):
     answer: Answer
     ids: bool
     at: int | None
-    form: Form
+    form: BatchShape
     frames: Sequence[Buffer]
     size_bytes: int
     alone: bool = False
@@ -105,7 +105,7 @@ class Publication(msgspec.Struct):
         return max(form.value_count, 3 * form.event_count) if form.is_dense else form.event_count
 
 
-class Intake:
+class PublishQueue:
     """Small publications: in turn by publisher, of each in the order of their arrival.
 
     Parameters

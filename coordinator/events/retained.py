@@ -35,7 +35,7 @@ RESPAWN_DELAY_S = 0.5
 
 
 @dataclass(slots=True)
-class Question:
+class RetainedQuery:
     """A request that waits for the retained events.
 
     Attributes
@@ -56,7 +56,7 @@ class Question:
 
 
 @dataclass(slots=True)
-class _Handed:
+class _ForwardedBatch:
     """A batch on its way to the process; without its message once that is sent."""
 
     message: wire.Retain | None
@@ -65,7 +65,7 @@ class _Handed:
 
 
 @dataclass(slots=True)
-class RetainedDesk:
+class RetainedService:
     """Hands batches over to the process that retains them, and asks it.
 
     Parameters
@@ -85,11 +85,11 @@ class RetainedDesk:
     _ready: bool = False
     _counts: wire.Counts = field(default_factory=wire.Counts)
     # Batches with such publications, in turn of acceptance, and what is to be retained; None: not answered.
-    _open: dict[int, list[_Handed] | None] = field(default_factory=dict)
-    _waiting: list[Question] = field(default_factory=list)  # behind some of these
-    _queue: deque[_Handed | Question] = field(default_factory=deque)
-    _handed: deque[_Handed] = field(default_factory=deque)  # sent
-    _asked: dict[int, Question] = field(default_factory=dict)  # sent
+    _open: dict[int, list[_ForwardedBatch] | None] = field(default_factory=dict)
+    _waiting: list[RetainedQuery] = field(default_factory=list)  # behind some of these
+    _queue: deque[_ForwardedBatch | RetainedQuery] = field(default_factory=deque)
+    _handed: deque[_ForwardedBatch] = field(default_factory=deque)  # sent
+    _asked: dict[int, RetainedQuery] = field(default_factory=dict)  # sent
     _untaken_size_bytes: int = 0
     _untaken: int = 0
     _questions: int = 0
@@ -154,13 +154,13 @@ class RetainedDesk:
                 (self._waiting if question.behind else self._queue).append(question)
         self._send()
 
-    def _taken(self, publication: Publication, moment: tuple[int, int], now_us: int) -> _Handed:
+    def _taken(self, publication: Publication, moment: tuple[int, int], now_us: int) -> _ForwardedBatch:
         _, publisher, batch_id = publication.key
         assert publication.valid_until is not None
         ends = (*moment, publication.valid_until, now_us)
         buffers = list(publication.buffers)
         message = wire.Retain(publisher, batch_id, *ends, publication.form.batch, buffers)
-        handed = _Handed(message, publication.form.event_count, publication.size_bytes)
+        handed = _ForwardedBatch(message, publication.form.event_count, publication.size_bytes)
         self._untaken += 1
         self._untaken_size_bytes += handed.size_bytes
         self._start()
@@ -204,7 +204,7 @@ class RetainedDesk:
             return
         items = [item for _, item in wanted]
         message = wire.Ask(next(self._number), now_us, told_max, items)
-        question = Question(message, [result for result, _ in wanted], set(self._open), answer)
+        question = RetainedQuery(message, [result for result, _ in wanted], set(self._open), answer)
         self._questions += 1
         if self._questions > QUESTIONS_MAX:
             self._refuse(question, f"{QUESTIONS_MAX} requests wait for them")
@@ -212,7 +212,7 @@ class RetainedDesk:
         (self._waiting if question.behind else self._queue).append(question)
         self._send()
 
-    def _refuse(self, question: Question, seen: str) -> None:
+    def _refuse(self, question: RetainedQuery, seen: str) -> None:
         error = ClusterError(
             "the retained events could not be looked at; the subscription is made",
             seen=seen,
@@ -222,7 +222,7 @@ class RetainedDesk:
             result["retained"] = {"error": error.to_dict()}
         self._answered(question)
 
-    def _answered(self, question: Question) -> None:
+    def _answered(self, question: RetainedQuery) -> None:
         self._questions -= 1
         question.answer()
 
@@ -238,7 +238,7 @@ class RetainedDesk:
         while self._ready and self._queue and len(self._handed) + len(self._asked) < IN_FLIGHT_MAX:
             entry = self._queue.popleft()
             self.backend.send(RETAINER, wire.encode(entry.message))
-            if isinstance(entry, Question):
+            if isinstance(entry, RetainedQuery):
                 self._asked[entry.message.number] = entry
             else:
                 entry.message = None
@@ -284,11 +284,11 @@ class RetainedDesk:
 
     def died(self) -> None:
         """The process is gone, and what it retained with it: count that, answer who waits, start another."""
-        sent = [*self._handed, *(entry for entry in self._queue if isinstance(entry, _Handed))]
+        sent = [*self._handed, *(entry for entry in self._queue if isinstance(entry, _ForwardedBatch))]
         self.lost += self._counts.events + sum(handed.event_count for handed in sent)
         for name in self._past:
             self._past[name] += getattr(self._counts, name)
-        questions = [*self._asked.values(), *(one for one in self._queue if isinstance(one, Question))]
+        questions = [*self._asked.values(), *(one for one in self._queue if isinstance(one, RetainedQuery))]
         questions += self._waiting
         self._waiting, self._counts, self._ready = [], wire.Counts(), False
         for kept in (self._handed, self._queue, self._asked):

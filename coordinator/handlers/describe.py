@@ -12,7 +12,7 @@ from typing import Any
 
 import orjson
 
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.language.limits import INT64_MAX
@@ -29,7 +29,7 @@ ROWS_PER_PAGE_MAX = 1 << 16
 
 
 def describe(
-    registry: Registry, store: ChangeStore, ids: Any, with_expressions: bool = False
+    registry: Registry, store: ChangeLog, ids: Any, with_expressions: bool = False
 ) -> list[dict[str, Any]]:
     """Return what is known of each of some subscriptions, or why nothing is.
 
@@ -84,7 +84,7 @@ def _refused(error: PubSubError) -> dict[str, Any]:
     return {"ok": False, "error": error.to_dict()}
 
 
-def list_page(registry: Registry, store: ChangeStore, after: Any) -> dict[str, Any]:
+def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any]:
     """Return live subscriptions by their handles, from one on, and where to go on.
 
     Parameters

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
-from pubsub_cluster.coordinator.delivery.durable.service import DurableDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.values import check_name
@@ -20,8 +20,8 @@ class ListenHandler:
     """Registers and removes live listeners, durable receivers and listeners for unmatched events."""
 
     config: ClusterConfig
-    delivery: DeliveryDesk
-    durable: DurableDesk
+    delivery: Dispatcher
+    durable: DurableService
 
     def answer(self, identity: bytes, message: Message, op: Op) -> Reply | None:
         """Return the reply, or None if it is sent later, once the change is durable."""

@@ -1,6 +1,7 @@
 """From a request to publish to its reply: what the coordinator does with batches between its sockets.
 
-Large batches are placed as they come, or refused with "busy". Small ones wait in the `Intake` until a worker
+Large batches are placed as they come, or refused with "busy". Small ones wait in the `PublishQueue`
+until a worker
 has room and go out in groups: the busier the workers, the larger the groups, and nobody waits for company.
 Reading order: `submit`, `place_waiting`, `done`."""
 
@@ -12,19 +13,19 @@ from dataclasses import dataclass
 
 import msgspec
 
-from pubsub_cluster.coordinator.delivery.dispatcher import DeliveryDesk
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
-from pubsub_cluster.coordinator.events.batches import Answered, BatchDesk, OpenBatch
-from pubsub_cluster.coordinator.events.poison_batches import keep_poison
-from pubsub_cluster.coordinator.events.publish_queue import Intake, Publication
-from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.events.batches import Answered, BatchService, OpenBatch
+from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
+from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
+from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
-from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyWindow, Waiting, defect
+from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
 
@@ -32,24 +33,24 @@ IN_USE_S = 0.01  # after a publication: a hundred a second are use
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
-class PublishDesk:
+class PublishHandler:
     """Publish requests, from their arrival to their replies."""
 
     resources: Resources
     frontend: Frontend
-    window: ReplyWindow
+    window: ReplyCache
     refusals: RefusalLog
-    batches: BatchDesk
+    batches: BatchService
     scheduler: Scheduler
     registry: Registry
-    retained: RetainedDesk
-    delivery: DeliveryDesk
+    retained: RetainedService
+    delivery: Dispatcher
     multicast: Multicast
     carry_out: CarryOut
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
 
     def __post_init__(self) -> None:
-        self.intake = Intake(self.resources.config.limits.batch_size_bytes_max)
+        self.intake = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._held: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = -math.inf
 
@@ -146,7 +147,7 @@ class PublishDesk:
     def refused(self, batch_no: int, error: PubSubError) -> None:
         """The batch cannot be answered: keep a poisonous one, tell the publisher."""
         if isinstance(error, PoisonBatchError):
-            keep_poison(self.resources, self.batches, batch_no)
+            save_poison_batch(self.resources, self.batches, batch_no)
         batch = self.batches.close(batch_no)
         self.retained.closed(batch_no)
         self.resources.slab.release(batch.chunk_idx)

@@ -31,12 +31,12 @@ def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, head
             limit=WORKERS_MAX,
             limit_name="WORKERS_MAX",
         )
-    seats = resources.take_seats(scheduler.crew.missing(shards, replicas))
+    seats = resources.allocate_worker_slots(scheduler.crew.missing(shards, replicas))
     try:
         carry_out(scheduler.resize(shards, replicas, seats))
     except PubSubError:
         for worker_idx in seats:
-            resources.give_seat(worker_idx)
+            resources.release_worker_slot(worker_idx)
         raise
 
 

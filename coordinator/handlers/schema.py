@@ -14,11 +14,11 @@ from typing import Any
 import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupDesk
-from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
+from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, SendWorker
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.language.errors import ProtocolError
@@ -34,10 +34,10 @@ class SchemaHandler:
     """Persists a schema extension and passes it to every component that reads events or expressions."""
 
     config: ClusterConfig
-    store: ChangeStore
+    store: ChangeLog
     registry: Registry
-    groups: GroupDesk
-    retained: RetainedDesk
+    groups: GroupManager
+    retained: RetainedService
     backend: Backend
     scheduler: Scheduler
     carry_out: CarryOut

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.coordinator.notifications.delivery_counters import SentCounters
+from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import ProtocolError, UnknownIdError
@@ -18,7 +18,7 @@ MICROSECONDS = 1_000_000
 
 
 def stats(
-    registry: Registry, matched: MatchCounters, sent: SentCounters, header: dict[str, Any]
+    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, header: dict[str, Any]
 ) -> list[dict[str, Any]]:
     """Return the counters of some subscriptions, owners or groups: named ones, or those with the most.
 
@@ -86,7 +86,7 @@ def _live(registry: Registry, handles: list[int], count: int) -> list[tuple[str,
 
 
 def _owners(
-    registry: Registry, matched: MatchCounters, sent: SentCounters, names: list[Any] | None, top: int
+    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, names: list[Any] | None, top: int
 ) -> list[dict[str, Any]]:
     items = []
     for name in sent.most(top) if names is None else names:
@@ -113,7 +113,7 @@ def _handles_of(registry: Registry, owner: Any) -> npt.NDArray[np.uint64]:
     return handles
 
 
-def _groups(sent: SentCounters, names: list[Any] | None, top: int) -> list[dict[str, Any]]:
+def _groups(sent: DeliveryCounters, names: list[Any] | None, top: int) -> list[dict[str, Any]]:
     groups = sent.groups()
     if names is not None:
         return [{"group": group, **groups[group]} for group in groups if group in names]

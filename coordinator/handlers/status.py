@@ -13,7 +13,7 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import Backend
-from pubsub_cluster.coordinator.tuning.tuner_state import TunerDesk
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import PROTOCOL_VERSION
 from pubsub_cluster.protocol.multipart import REQUESTS_MAX
@@ -36,7 +36,7 @@ def greeting(resources: Resources, schema: Schema) -> dict[str, Any]:
 
 
 def matching_status(
-    resources: Resources, scheduler: Scheduler, registry: Registry, backend: Backend, tuner: TunerDesk
+    resources: Resources, scheduler: Scheduler, registry: Registry, backend: Backend, tuner: TunerState
 ) -> dict[str, Any]:
     """Return the status fields that describe the catalogue, the processes and their memory."""
     counts = resources.catalogue.counts()

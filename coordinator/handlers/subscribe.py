@@ -6,36 +6,36 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.coordinator.events.retained import RetainedDesk
+from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
-from pubsub_cluster.coordinator.storage.request_origins import Recalled
-from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeDesk
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
-from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyWindow, Waiting, change_reply
+from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
 from pubsub_cluster.protocol.messages import RETAINED_TOLD, Message, Op
 
 NOT_KEPT = ("store_failed", "cluster_error")  # such an answer may differ next time
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
-class ChangeAnswers:
-    """Deduplicates change requests, passes them to its `ChangeDesk` and sends the replies."""
+class ChangeHandler:
+    """Deduplicates change requests, passes them to its `ChangeQueue` and sends the replies."""
 
     resources: Resources
     frontend: Frontend
-    window: ReplyWindow
+    window: ReplyCache
     refusals: RefusalLog
     registry: Registry
-    store: ChangeStore
-    retained: RetainedDesk
+    store: ChangeLog
+    retained: RetainedService
     is_publishing: Callable[[float], bool]  # changes are throttled while it returns True
 
     def __post_init__(self) -> None:
-        recalled = Recalled(self.store, self.registry.answer_of)
-        self.desk = ChangeDesk(
+        recalled = RecoveredRequests(self.store, self.registry.answer_of)
+        self.desk = ChangeQueue(
             self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
         )
 
@@ -45,7 +45,7 @@ class ChangeAnswers:
         Raises
         ------
         ProtocolError, LimitError, BusyError
-            As `ChangeDesk.submit`.
+            As `ChangeQueue.submit`.
         """
         key: Key = ("change", op, message.request)
         known = self.window.begin(key, identity, message.request)

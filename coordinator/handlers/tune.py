@@ -7,12 +7,12 @@ from typing import Any
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
-from pubsub_cluster.coordinator.maintenance.jobs import KeeperDesk
+from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
-from pubsub_cluster.coordinator.tuning.settings import Knobs
-from pubsub_cluster.coordinator.tuning.tuner_state import TunerDesk
+from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import TUNE_ACTIONS
 
@@ -23,9 +23,9 @@ class TuneHandler:
 
     config: ClusterConfig
     scheduler: Scheduler
-    tuner: TunerDesk
-    knobs: Knobs
-    keeper: KeeperDesk
+    tuner: TunerState
+    knobs: RuntimeSettings
+    keeper: MaintenanceService
     layouts: LayoutReports
     multicast: Multicast
 

@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 import orjson
 
-from pubsub_cluster.coordinator.maintenance.task import KeeperTask
+from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.change_log_format import INSERT_GROUP
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, kept_groups
@@ -27,7 +27,7 @@ from pubsub_cluster.coordinator.storage.snapshots import (
     RESTORE_FILE,
     SNAPSHOT_DIR,
     SNAPSHOT_PATTERN,
-    SnapshotFacts,
+    SnapshotInfo,
     write_snapshot,
 )
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX as STATISTICS_PREFIX
@@ -47,7 +47,7 @@ BACKUP_KIND = "backup"
 
 
 @fault_point("backup.write")
-def write_backup(connection: sqlite3.Connection, task: KeeperTask, found: LiveChanges) -> dict[str, Any]:
+def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: LiveChanges) -> dict[str, Any]:
     """Write the live changes up to ``task.version`` to ``task.path``; return what is in it.
 
     Raises
@@ -100,7 +100,7 @@ def _is_of_another_kind(path: Path) -> bool:
         return bool(error.limit == BACKUP_KIND)
 
 
-def _check_not_reserved(task: KeeperTask) -> None:
+def _check_not_reserved(task: MaintenanceTask) -> None:
     """Refuse a backup under a name that the cluster overwrites or deletes."""
     path, data_dir = Path(task.path).resolve(), Path(task.data_dir).resolve()
     prefixes = (RESTORE_FILE, STATISTICS_PREFIX)
@@ -115,7 +115,7 @@ def _check_not_reserved(task: KeeperTask) -> None:
 
 
 @fault_point("restore.prepare")
-def prepare_restore(task: KeeperTask) -> dict[str, Any]:
+def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
     """Check the backup at ``task.path`` in every respect; lay out what `exchange` needs.
 
     Raises
@@ -151,7 +151,7 @@ def prepare_restore(task: KeeperTask) -> dict[str, Any]:
         row_version = np.array([registry.row_versions.version_of(row) for row in rows.tolist()], np.int64)
         next_handle = max(registry.next_handle, file.facts["next_handle"])
         _copy(file, data_dir / RESTORE_FILE, lineage)
-    facts = SnapshotFacts(lineage, registry.version, next_handle, schema_text)
+    facts = SnapshotInfo(lineage, registry.version, next_handle, schema_text)
     write_snapshot(data_dir, facts, packed, row_version, metadata)
     return {"subscriptions": packed.counts.rows, "version": file.facts["version"], "lineage": lineage}
 
@@ -171,7 +171,7 @@ def _taken_over(file: PackedFile, schema_text: str, limits: Limits) -> tuple[Cat
     return catalogue, registry
 
 
-def _check_room(needed_bytes: int, task: KeeperTask) -> None:
+def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
     """Refuse what shared memory has no room for, even when the present catalogue and layout are gone."""
     free_bytes = free_shared_bytes()
     if free_bytes is None:  # it has no bounds

@@ -24,10 +24,10 @@ import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import exchange
-from pubsub_cluster.coordinator.maintenance.task import KeeperTask
+from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot, remove_foreign
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
@@ -41,11 +41,11 @@ from pubsub_cluster.language.errors import (
     error_from_dict,
 )
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.system.child_process import child_command, child_environment, put_behind
-from pubsub_cluster.system.entry_points import KEEPER_MODULE, VERIFIER_MODULE
+from pubsub_cluster.system.child_process import child_command, child_environment, lower_child_priority
+from pubsub_cluster.system.entry_points import MAINTENANCE_MODULE, VERIFIER_MODULE
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
-from pubsub_cluster.system.process import BEHIND_NICENESS
+from pubsub_cluster.system.process import MAINTENANCE_NICENESS
 
 REST_S = 2.0
 TAIL_WHILE_CHANGING = 10
@@ -89,12 +89,12 @@ class Job:
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
-class KeeperDesk:
+class MaintenanceService:
     """Recovers the stored state at start, and runs maintenance jobs one at a time in a child process."""
 
     config: ClusterConfig
     resources: Resources
-    store: ChangeStore
+    store: ChangeLog
     registry: Registry
     scheduler: Scheduler
     given_schema: Schema  # passed at start; the empty schema accepts whatever is stored
@@ -259,9 +259,9 @@ class KeeperDesk:
         else:
             job.state, self._running, self._started_s = "running", job, now_s
 
-    def _task(self, job: Job) -> KeeperTask:
+    def _task(self, job: Job) -> MaintenanceTask:
         catalogue, generation = self.resources.catalogue, self.scheduler.generations[self.scheduler.current]
-        return KeeperTask(
+        return MaintenanceTask(
             job.kind,
             str(self.resources.data_dir),
             self.store.lineage,
@@ -369,12 +369,12 @@ class KeeperDesk:
             self._process = None
 
 
-def _spawned(task: KeeperTask, kind: str) -> subprocess.Popen[bytes]:
+def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
     """Start a keeper at its task; raises `OSError` when there is no room for one."""
     with os.fdopen(os.memfd_create("task"), "w+b") as file:  # a pipe might have to be waited for
         file.write(msgspec.json.encode(task))
         file.seek(0)
-        module = VERIFIER_MODULE if kind == "verify" else KEEPER_MODULE
+        module = VERIFIER_MODULE if kind == "verify" else MAINTENANCE_MODULE
         process = subprocess.Popen(
             child_command(module, [], gently=True),
             stdin=file,
@@ -382,5 +382,5 @@ def _spawned(task: KeeperTask, kind: str) -> subprocess.Popen[bytes]:
             env=child_environment(),
             process_group=0,
         )
-    put_behind(process.pid, BEHIND_NICENESS)
+    lower_child_priority(process.pid, MAINTENANCE_NICENESS)
     return process

@@ -23,9 +23,9 @@ import orjson
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import replace_changes
 from pubsub_cluster.coordinator.resources import Resources
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.change_log_format import meta
-from pubsub_cluster.coordinator.storage.snapshots import SnapshotFacts, write_snapshot
+from pubsub_cluster.coordinator.storage.snapshots import SnapshotInfo, write_snapshot
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -42,7 +42,7 @@ FIRST_GENERATION = 1
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-def open_store(config: ClusterConfig, data_dir: Path) -> ChangeStore:
+def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
     """Open the change table of a data directory, filled from the layout folder if one is given.
 
     Raises
@@ -52,7 +52,7 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeStore:
     StartError
         The data directory has changes of its own already, or the folder does not go with the settings.
     """
-    store = ChangeStore(data_dir, config.durability)
+    store = ChangeLog(data_dir, config.durability)
     if config.layout is None:
         return store
     folder = os.path.realpath(config.layout)
@@ -66,7 +66,7 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeStore:
             seen=str(data_dir),
             remedy="Start without --layout to go on with them, or give a new directory with --data.",
         )
-    return ChangeStore(data_dir, config.durability)
+    return ChangeLog(data_dir, config.durability)
 
 
 def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir: Path) -> None:
@@ -86,7 +86,7 @@ def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir:
     metadata = {name: data for one in changes for name, data in one.metadata.items()}
     schema, lineage = orjson.dumps(found.schema.to_json()).decode(), uuid.uuid4().hex
     version, next_handle = found.facts["version"], found.facts["next_handle"]
-    facts = SnapshotFacts(lineage, version, next_handle, schema)
+    facts = SnapshotInfo(lineage, version, next_handle, schema)
     write_snapshot(data_dir, facts, catalogue, order.astype(np.int64) + 1, metadata)
 
     def groups() -> Iterator[tuple[bytes, list[Change]]]:
@@ -144,7 +144,7 @@ def _catalogue(found: LayoutGeneration) -> PackedCatalogue:
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)
 
 
-def prebuilt_layout(resources: Resources, store: ChangeStore, registry: Registry) -> wire.Built | None:
+def prebuilt_layout(resources: Resources, store: ChangeLog, registry: Registry) -> wire.Built | None:
     """Load the layout folder's index as the first generation; None unless it covers the current catalogue."""
     config = resources.config
     if config.layout is None:

@@ -21,9 +21,9 @@ import msgspec
 import orjson
 
 from pubsub_cluster.coordinator.maintenance import backup
-from pubsub_cluster.coordinator.maintenance.task import KeeperTask
+from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, compact, groups, live_changes
-from pubsub_cluster.coordinator.storage.snapshots import SnapshotFacts, oldest_version, write_snapshot
+from pubsub_cluster.coordinator.storage.snapshots import SnapshotInfo, oldest_version, write_snapshot
 from pubsub_cluster.coordinator.storage.sqlite_file import BUSY_TIMEOUT_S
 from pubsub_cluster.coordinator.storage.statistics_file import copy_statistics
 from pubsub_cluster.language.errors import PubSubError, StoreError
@@ -32,7 +32,7 @@ from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.process import BEHIND_NICENESS, give_way, leave, tie_to_parent
+from pubsub_cluster.system.process import MAINTENANCE_NICENESS, leave, lower_priority, tie_to_parent
 
 
 @contextlib.contextmanager
@@ -51,7 +51,7 @@ def table(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 @fault_point("keeper.task")
-def do(task: KeeperTask) -> dict[str, Any]:
+def do(task: MaintenanceTask) -> dict[str, Any]:
     """Carry a task out; return what is to be told of it."""
     match task.kind:
         case "snapshot":
@@ -69,7 +69,7 @@ def do(task: KeeperTask) -> dict[str, Any]:
     raise StoreError("the keeper does not know this task", seen=task.kind)
 
 
-def _snapshot(task: KeeperTask) -> dict[str, Any]:
+def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     """Compact the table, then pack the catalogue; the two must hold the same subscriptions.
 
     What came after the oldest snapshot stays in the table: a removal says nothing to whoever reads the
@@ -84,7 +84,7 @@ def _snapshot(task: KeeperTask) -> dict[str, Any]:
         dropped = compact(connection, path, dead)
     packed = pack_catalogue(reader.columns, CatalogueCounts(*task.counts), task.version)
     _check_same(found, packed.columns["handle"], task.store_path)
-    facts = SnapshotFacts(task.lineage, task.version, max(task.next_handle, found.next_handle), task.schema)
+    facts = SnapshotInfo(task.lineage, task.version, max(task.next_handle, found.next_handle), task.schema)
     size_bytes = write_snapshot(
         Path(task.data_dir), facts, packed, found.version_of(packed.columns["handle"]), found.metadata
     )
@@ -108,7 +108,7 @@ def _check_same(found: LiveChanges, handles: Any, path: Path) -> None:
         )
 
 
-def _check(task: KeeperTask) -> dict[str, Any]:
+def _check(task: MaintenanceTask) -> dict[str, Any]:
     """Read everything that is stored."""
     with table(task.store_path) as connection:
         said = [row[0] for row in connection.execute("PRAGMA quick_check(8)")]
@@ -123,16 +123,16 @@ def _check(task: KeeperTask) -> dict[str, Any]:
     return {"changes": count}
 
 
-def main(do: Callable[[KeeperTask], dict[str, Any]] = do, argv: list[str] | None = None) -> int:
+def main(do: Callable[[MaintenanceTask], dict[str, Any]] = do, argv: list[str] | None = None) -> int:
     """Carry out the task on standard input."""
     parser = argparse.ArgumentParser(prog="pubsub_cluster.coordinator.maintenance.process")
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
-    give_way(BEHIND_NICENESS)
+    lower_priority(MAINTENANCE_NICENESS)
     configure_logging("maintenance")
     try:
-        answer = do(msgspec.json.decode(sys.stdin.buffer.read(), type=KeeperTask))
+        answer = do(msgspec.json.decode(sys.stdin.buffer.read(), type=MaintenanceTask))
         body = {"ok": True, "done": answer}
     except PubSubError as error:
         body = {"ok": False, "error": error.to_dict()}

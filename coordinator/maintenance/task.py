@@ -9,7 +9,7 @@ import msgspec
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 
 
-class KeeperTask(msgspec.Struct, frozen=True):
+class MaintenanceTask(msgspec.Struct, frozen=True):
     """What the keeper is to do, and the moment at which it is asked.
 
     Attributes

@@ -19,7 +19,7 @@ OWNERS_KEPT_MAX = 10_000
 COLUMNS = ("notifications", "dropped", "bytes_sent", "receipts", "wasted_receipts")
 
 
-class Sent(NamedTuple):
+class OwnerCounters(NamedTuple):
     """Counters of an owner.
 
     Attributes
@@ -39,7 +39,7 @@ class Sent(NamedTuple):
     wasted_receipts: int
 
 
-class GroupSent:
+class GroupCounters:
     """Counters of one group of the generation in force."""
 
     __slots__ = ("bytes_sent", "notifications", "receipts", "records", "wasted_receipts")
@@ -52,7 +52,7 @@ class GroupSent:
         return {name: getattr(self, name) for name in self.__slots__}
 
 
-class SentCounters:
+class DeliveryCounters:
     """Counters of what is sent."""
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class SentCounters:
         self._owner_of: list[str | None] = []
         self._number_of: dict[str, int] = {}
         self._kept: OrderedDict[str, npt.NDArray[np.int64]] = OrderedDict()
-        self._groups: dict[int, GroupSent] = {}
+        self._groups: dict[int, GroupCounters] = {}
         self._generation = 0
 
     def begin(self, number: int, owner: str) -> None:
@@ -114,7 +114,7 @@ class SentCounters:
         if len(told) < len(members):
             self._columns[4, members] += 1
             self._columns[4, told] -= 1
-        sent = self._groups.setdefault(group, GroupSent())
+        sent = self._groups.setdefault(group, GroupCounters())
         sent.records += 1
         sent.notifications += len(told)
         sent.bytes_sent += size_bytes
@@ -127,13 +127,13 @@ class SentCounters:
             self._generation = generation
             self._groups.clear()
 
-    def of(self, owner: str) -> Sent:
+    def of(self, owner: str) -> OwnerCounters:
         """Return an owner's counters; all are 0 where nobody has listened for it."""
         number = self._number_of.get(owner)
         if number is not None:
-            return Sent(*self._columns[:, number].tolist())
+            return OwnerCounters(*self._columns[:, number].tolist())
         kept = self._kept.get(owner)
-        return Sent(0, 0, 0, 0, 0) if kept is None else Sent(*kept.tolist())
+        return OwnerCounters(0, 0, 0, 0, 0) if kept is None else OwnerCounters(*kept.tolist())
 
     def most(self, count: int) -> list[str]:
         """Return the owners to whom most notifications were sent, at most `count`, the first one first."""

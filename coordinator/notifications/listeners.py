@@ -21,9 +21,9 @@ from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 LISTENERS_MAX = 10_000
-NUMBERS_LEAST = 1 << 16
+NUMBERS_MIN = 1 << 16
 """So many numbers are given before one is given again, and then that which has been free for longest."""
-NOBODY = -1
+NO_OWNER = -1
 """The number of an owner that nobody listens for."""
 _UNKNOWN = -2
 _NUMBERS_AT_FIRST = 64
@@ -45,7 +45,7 @@ class Listener:
 
 
 @dataclass(slots=True)
-class Heard:
+class ListenedOwner:
     """An owner that is listened to.
 
     Attributes
@@ -77,8 +77,8 @@ class Listeners:
     """
 
     def __init__(self) -> None:
-        self._by_owner: dict[str, Heard] = {}
-        self._by_number: list[Heard | None] = []
+        self._by_owner: dict[str, ListenedOwner] = {}
+        self._by_number: list[ListenedOwner | None] = []
         self._free_numbers: deque[int] = deque()
         self.count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
@@ -97,13 +97,13 @@ class Listeners:
         """True when nobody can be added."""
         return self.count >= LISTENERS_MAX
 
-    def heard(self, number: int) -> Heard:
+    def heard(self, number: int) -> ListenedOwner:
         """Return the owner that has a number now."""
         found = self._by_number[number]
         assert found is not None
         return found
 
-    def add(self, identity: bytes, owner: str) -> Heard:
+    def add(self, identity: bytes, owner: str) -> ListenedOwner:
         """Let a connection listen for `owner`; again is no error.
 
         Raises
@@ -129,10 +129,10 @@ class Listeners:
         return heard
 
     def remove(self, identity: bytes, owner: str) -> int:
-        """Stop telling a connection; return the owner's number, `NOBODY` when it did not listen."""
+        """Stop telling a connection; return the owner's number, `NO_OWNER` when it did not listen."""
         heard = self._by_owner.get(owner)
         if heard is None or heard.listeners.pop(identity, None) is None:
-            return NOBODY
+            return NO_OWNER
         self.listener_counts[heard.number] -= 1
         self.count -= 1
         self._leave(heard)
@@ -149,13 +149,13 @@ class Listeners:
         """Return the number of an owner that is told."""
         return self._by_owner[owner].number
 
-    def _enter(self, owner: str) -> Heard:
-        heard = self._by_owner[owner] = Heard(owner, self._free_number())
+    def _enter(self, owner: str) -> ListenedOwner:
+        heard = self._by_owner[owner] = ListenedOwner(owner, self._free_number())
         self._by_number[heard.number] = heard
         self._number_of_owner.fill(_UNKNOWN)
         return heard
 
-    def _leave(self, heard: Heard) -> None:
+    def _leave(self, heard: ListenedOwner) -> None:
         if not heard.listeners and not self.is_kept[heard.number]:
             del self._by_owner[heard.owner]
             self._by_number[heard.number] = None
@@ -165,7 +165,7 @@ class Listeners:
     def numbers(
         self, owner_idx: npt.NDArray[np.int32], catalogue: CatalogueReader, owner_count: int
     ) -> npt.NDArray[np.int32]:
-        """Return the numbers of owners of a catalogue, `NOBODY` where nobody listens.
+        """Return the numbers of owners of a catalogue, `NO_OWNER` where nobody listens.
 
         Parameters
         ----------
@@ -183,7 +183,7 @@ class Listeners:
         if (numbers == _UNKNOWN).any():
             for idx in np.unique(owner_idx[numbers == _UNKNOWN]).tolist():
                 heard = self._by_owner.get(catalogue.owner_name(idx))
-                known[idx] = NOBODY if heard is None else heard.number
+                known[idx] = NO_OWNER if heard is None else heard.number
             numbers = known[owner_idx]
         return numbers
 
@@ -193,7 +193,7 @@ class Listeners:
 
     def _free_number(self) -> int:
         number = len(self._by_number)
-        if self._free_numbers and number >= NUMBERS_LEAST:
+        if self._free_numbers and number >= NUMBERS_MIN:
             return self._free_numbers.popleft()
         self._by_number.append(None)
         if number == len(self.sequences):

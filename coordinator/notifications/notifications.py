@@ -8,13 +8,13 @@ from functools import cached_property
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.coordinator.notifications.listeners import NOBODY, Listeners
+from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
 from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 
 @dataclass(frozen=True, eq=False)
-class Told:
+class NotificationBatch:
     """Notifications: one entry per event and owner, events ascending, and numbers within an event.
 
     Attributes
@@ -61,12 +61,14 @@ class Told:
         return found
 
 
-def tell(merged: Merged, listeners: Listeners, catalogue: CatalogueReader, owner_count: int) -> Told | None:
+def build_notifications(
+    merged: Merged, listeners: Listeners, catalogue: CatalogueReader, owner_count: int
+) -> NotificationBatch | None:
     """Return what a publication's matches tell, and count it in the owners' sequences; None: nothing."""
     if not len(merged.rows):
         return None
     number = listeners.numbers(catalogue.columns.owner[merged.rows], catalogue, owner_count)
-    chosen = np.flatnonzero(number != NOBODY)
+    chosen = np.flatnonzero(number != NO_OWNER)
     if not len(chosen):
         return None
     event = (
@@ -83,7 +85,7 @@ def tell(merged: Merged, listeners: Listeners, catalogue: CatalogueReader, owner
     offsets = np.append(first, len(chosen)).astype(np.int64, copy=False)
     event, number = event[first], number[first]
     sequence = _counted(number, listeners.sequences)
-    return Told(event, number, sequence, offsets, merged.handles[chosen], merged.rows[chosen])
+    return NotificationBatch(event, number, sequence, offsets, merged.handles[chosen], merged.rows[chosen])
 
 
 def _counted(number: npt.NDArray[np.int32], sequences: npt.NDArray[np.uint64]) -> npt.NDArray[np.uint64]:

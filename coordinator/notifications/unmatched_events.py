@@ -25,13 +25,13 @@ UNMATCHED_SIZE_BYTES_MAX = 1 << 20
 """Of the events of one push; one that is larger alone is sent."""
 
 
-class Unmatched:
+class UnmatchedNotifier:
     """Tells of events that matched nobody; without clock and sockets.
 
     Parameters
     ----------
     send : callable
-        As for `DeliveryDesk`.
+        As for `Dispatcher`.
 
     Attributes
     ----------

@@ -25,11 +25,11 @@ class Generation:
     def shard_of_partition(self, shards: int) -> bytes:
         """Return which of so many shards has each partition."""
         if shards not in self.dealt:
-            self.dealt[shards] = bytes(deal_partitions(self.partition_cost, shards))
+            self.dealt[shards] = bytes(assign_partitions(self.partition_cost, shards))
         return self.dealt[shards]
 
 
-def deal_partitions(partition_cost: Sequence[float], shard_count: int) -> list[int]:
+def assign_partitions(partition_cost: Sequence[float], shard_count: int) -> list[int]:
     """Return the shard of each partition: longest processing time first.
 
     Parameters

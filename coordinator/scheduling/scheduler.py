@@ -36,7 +36,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     WorkerGone,
 )
 from pubsub_cluster.coordinator.scheduling.partition_assignment import Generation
-from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, Crew, Running, Worker
+from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, PoolManager, TaskAttempt, Worker
 from pubsub_cluster.language.errors import PoisonBatchError, PubSubError
 from pubsub_cluster.workers import messages as wire
 
@@ -45,7 +45,7 @@ STARTS_APART_S = 0.25  # in a resize: a process takes part of that before it can
 RESPAWN_DELAY_S_MIN = 0.05
 RESPAWN_DELAY_S_MAX = 5.0
 START_S_MAX = 300.0  # a first start compiles the kernels
-QUIET_LIFE_S = 30.0  # a worker that lived so long is not part of a crash loop
+STABLE_UPTIME_S = 30.0  # a worker that lived so long is not part of a crash loop
 
 
 class Scheduler(Generations):
@@ -72,7 +72,7 @@ class Scheduler(Generations):
     ) -> None:
         self.task_timeout_s = task_timeout_s
         self.idle_silence_s = max(task_timeout_s, worker_silence_s)
-        self.crew = Crew(shards, replicas)
+        self.crew = PoolManager(shards, replicas)
         super().__init__(self.crew.workers, catalogue)
         self.batches: dict[int, Batch] = {}
         self._next_task_id = 1
@@ -149,7 +149,7 @@ class Scheduler(Generations):
         worker.alive = worker.greeted = worker.ready = False
         worker.attached, worker.attaching = set(), set()
         worker.restarts += 1
-        worker.quick_deaths = worker.quick_deaths + 1 if now_s - worker.started_at_s < QUIET_LIFE_S else 0
+        worker.quick_deaths = worker.quick_deaths + 1 if now_s - worker.started_at_s < STABLE_UPTIME_S else 0
         worker.tell(now_s, f"died at task {at_task}")
         for batch_no in ended:
             out += self._finish_if_over(batch_no)
@@ -182,7 +182,7 @@ class Scheduler(Generations):
         ----------
         shards, replicas : int
         seats : list of int
-            Indices that no worker has, as many as `Crew.missing` says.
+            Indices that no worker has, as many as `PoolManager.missing` says.
 
         Raises
         ------
@@ -310,7 +310,7 @@ class Scheduler(Generations):
                 return False
         return True
 
-    def run_of(self, worker_idx: int, task_id: int) -> Running | None:
+    def run_of(self, worker_idx: int, task_id: int) -> TaskAttempt | None:
         """Return the worker's attempt with this id, or None when it is stale."""
         return self.workers[worker_idx].running.get(task_id)
 
@@ -347,7 +347,7 @@ class Scheduler(Generations):
         batch.error = batch.error or error
         return self._finish_if_over(run.batch_no) + self._schedule(now_s)
 
-    def _end_run(self, worker: Worker, run: Running) -> None:
+    def _end_run(self, worker: Worker, run: TaskAttempt) -> None:
         del worker.running[run.task_id]
         worker.free_slots.append(run.slot_idx)
         self.batches[run.batch_no].running.discard(worker.shard_idx)
@@ -381,7 +381,7 @@ class Scheduler(Generations):
         return out + self._dismiss() if self.crew.leaving else out
 
     def _begin_run(self, worker: Worker, batch: Batch, now_s: float) -> SendWorker:
-        run = Running(self._next_task_id, batch.batch_no, worker.free_slots.pop())
+        run = TaskAttempt(self._next_task_id, batch.batch_no, worker.free_slots.pop())
         self._next_task_id += 1
         if not worker.running and worker.heard_at_s < now_s:
             worker.heard_at_s = now_s

@@ -16,11 +16,11 @@ from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
 from pubsub_cluster.language.errors import BusyError, PubSubError
 from pubsub_cluster.workers.messages import Counts
 
-STORY_LENGTH = 64
+HISTORY_LENGTH = 64
 LEAVING_RETRY_AFTER_S = 0.1
 
 
-class Running(msgspec.Struct):
+class TaskAttempt(msgspec.Struct):
     """One attempt at a task."""
 
     task_id: int
@@ -33,7 +33,7 @@ class Worker:
     """What the scheduler knows of one worker."""
 
     worker_idx: int
-    team: Team
+    team: WorkerPool
     shard_idx: int
     replica_idx: int
     alive: bool = False
@@ -41,7 +41,7 @@ class Worker:
     ready: bool = False
     attached: set[int] = field(default_factory=set)
     attaching: set[int] = field(default_factory=set)
-    running: dict[int, Running] = field(default_factory=dict)  # by task, oldest first
+    running: dict[int, TaskAttempt] = field(default_factory=dict)  # by task, oldest first
     free_slots: list[int] = field(default_factory=list)
     restarts: int = 0
     quick_deaths: int = 0
@@ -49,7 +49,7 @@ class Worker:
     heard_at_s: float = 0.0
     surplus: bool = False  # takes no more tasks and leaves after those it has
     dismissed: bool = False  # was told to leave; its end is no accident
-    story: deque[str] = field(default_factory=lambda: deque(maxlen=STORY_LENGTH))
+    story: deque[str] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
 
     @property
     def place(self) -> int:
@@ -62,7 +62,7 @@ class Worker:
 
 
 @dataclass(slots=True, eq=False)
-class Team:
+class WorkerPool:
     """Workers that divide the catalogue among so many shards.
 
     Attributes
@@ -82,7 +82,7 @@ class Team:
     bound_batches: int = 0
 
     @classmethod
-    def of(cls, shards: int) -> Team:
+    def of(cls, shards: int) -> WorkerPool:
         """Return a team without workers."""
         return cls(shards, [FairQueue() for _ in range(shards)], [[] for _ in range(shards)])
 
@@ -125,7 +125,7 @@ class Team:
         return best
 
 
-class Crew:
+class PoolManager:
     """All workers: those of the team in force, of the one that is to take over, and those that leave.
 
     Parameters
@@ -134,11 +134,11 @@ class Crew:
 
     Attributes
     ----------
-    team : Team
+    team : WorkerPool
         What new batches are bound to.
-    next_team : Team or None
+    next_team : WorkerPool or None
         Takes over when all its workers are ready.
-    teams : list of Team
+    teams : list of WorkerPool
         Those with workers.
     workers : dict of int to Worker
     leaving : list of Worker
@@ -146,8 +146,8 @@ class Crew:
     """
 
     def __init__(self, shards: int, replicas: int) -> None:
-        self.team = Team.of(shards)
-        self.next_team: Team | None = None
+        self.team = WorkerPool.of(shards)
+        self.next_team: WorkerPool | None = None
         self.teams = [self.team]
         self.leaving: list[Worker] = []
         new = self.team.grow(replicas, list(range(shards * replicas)))
@@ -180,7 +180,7 @@ class Crew:
             self.leaving += self.next_team.members
             self.next_team = None
         if shards != self.team.shards:
-            self.next_team = Team.of(shards)
+            self.next_team = WorkerPool.of(shards)
             self.teams.append(self.next_team)
             new = self.next_team.grow(replicas, seats)
         else:
@@ -216,7 +216,7 @@ class Batch(msgspec.Struct):
     """An accepted batch: what it is bound to and which shards still owe an answer."""
 
     batch_no: int
-    team: Team
+    team: WorkerPool
     generation: int
     moment: tuple[Counts, int, int]  # what the catalogue holds, its version, the time
     chunk_idx: int

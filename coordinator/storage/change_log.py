@@ -22,7 +22,7 @@ from typing import NamedTuple
 from pubsub_cluster.coordinator.storage.change_log_format import meta, prepare
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile
-from pubsub_cluster.coordinator.storage.watermarks import Marks
+from pubsub_cluster.coordinator.storage.watermarks import Watermarks
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.files.change_groups import (
     NO_CHANGES,
@@ -82,14 +82,14 @@ class _Group(NamedTuple):
     origin: Origin
 
 
-class TableEnd(NamedTuple):
+class LogEnd(NamedTuple):
     """The last version of a table, and the largest handle among what compaction has taken out of it."""
 
     version: int
     handle: int
 
 
-class ChangeStore:
+class ChangeLog:
     """The change table of one data directory.
 
     Parameters
@@ -107,9 +107,9 @@ class ChangeStore:
     ----------
     lineage : str
         Names this history of changes; a restored table has another one.
-    end : TableEnd
+    end : LogEnd
         When it was opened.
-    marks : Marks
+    marks : Watermarks
     """
 
     def __init__(self, data_dir: Path, durability: str) -> None:
@@ -125,7 +125,7 @@ class ChangeStore:
             self.lineage = str(meta(connection, "lineage"))
             self.end = self._end(connection)
         self._file.opened()
-        self.marks = Marks(data_dir)
+        self.marks = Watermarks(data_dir)
         self._check_end()
 
     @property
@@ -234,10 +234,10 @@ class ChangeStore:
     def _connect(self) -> sqlite3.Connection:
         return self._file.connect()
 
-    def _end(self, connection: sqlite3.Connection) -> TableEnd:
+    def _end(self, connection: sqlite3.Connection) -> LogEnd:
         (last,) = connection.execute(_LAST).fetchone() or (0,)
         version, handle = (int(meta(connection, key) or 0) for key in ("version", "handle"))
-        return TableEnd(max(version, last), handle)
+        return LogEnd(max(version, last), handle)
 
     def _check_end(self) -> None:
         """Raise `StoreError` when the table ends before what was acknowledged."""

@@ -6,7 +6,7 @@ import logging
 import time
 from typing import Any
 
-from pubsub_cluster.coordinator.storage.watermarks import Marks
+from pubsub_cluster.coordinator.storage.watermarks import Watermarks
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 
@@ -23,7 +23,7 @@ class Clock:
     ----------
     injected : bool
         The time is taken from the batches, anew in each life.
-    marks : Marks, optional
+    marks : Watermarks, optional
         Keeps the clock's latest reading for the next life.
 
     Attributes
@@ -32,7 +32,7 @@ class Clock:
         The latest that it has told.
     """
 
-    def __init__(self, injected: bool, marks: Marks | None = None) -> None:
+    def __init__(self, injected: bool, marks: Watermarks | None = None) -> None:
         self._injected = injected
         self._marks = marks
         self.last_us = INT64_MIN if injected else 0 if marks is None else marks.clock_us
@@ -64,10 +64,10 @@ class Clock:
                 remedy="Leave out `at`, or start the cluster with an injected clock.",
             )
         if given is not None:
-            check_instant("at", given)
+            check_timestamp("at", given)
 
 
-def check_instant(name: str, given: Any) -> None:
+def check_timestamp(name: str, given: Any) -> None:
     """Raise `ProtocolError` unless `given` may stand in a batch's field that is an instant."""
     if type(given) is not int or not INT64_MIN <= given < INT64_MAX:
         raise ProtocolError(f"`{name}` is a 64-bit integer", seen=given)

@@ -30,8 +30,8 @@ from pubsub_cluster.shm.files.change_groups import (
 )
 from pubsub_cluster.system.fault_points import fault_point
 
-DEAD_SHARE_LEAST = 0.2
-DEAD_LEAST = 1_000
+DEAD_SHARE_MIN = 0.2
+DEAD_MIN = 1_000
 PAUSE_S = 0.01
 _GROUPS = "SELECT first_version, last_version, body, crc FROM changes WHERE last_version <= ? ORDER BY 1"
 _META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
@@ -138,7 +138,7 @@ def _kept(changes: list[Change], found: LiveChanges) -> list[Change]:
 def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> int:
     """Take what does not count out of the table, unless that is little; return how many changes went."""
     dead = found.total - len(found.live)
-    if dead < max(DEAD_LEAST, DEAD_SHARE_LEAST * found.total):
+    if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total):
         return 0
     connection.execute("PRAGMA synchronous = NORMAL")  # nobody waits for it, and its order is kept
     connection.isolation_level = None

@@ -12,7 +12,7 @@ from typing import Any
 
 import orjson
 
-from pubsub_cluster.coordinator.storage.change_log import NO_ORIGIN, ChangeStore, Origin
+from pubsub_cluster.coordinator.storage.change_log import NO_ORIGIN, ChangeLog, Origin
 from pubsub_cluster.shm.files.change_groups import Change, decode_changes
 
 REQUEST_SIZE_BYTES_MAX = 1_024
@@ -35,12 +35,12 @@ def origin_of(op: str, request: str, first_item: int, results: list[dict[str, An
     return Origin(f"{op} {request}", first_item, orjson.dumps(refused))
 
 
-class Recalled:
+class RecoveredRequests:
     """The requests whose changes are the last in a change table, as of a start.
 
     Parameters
     ----------
-    store : ChangeStore
+    store : ChangeLog
     answer : callable
         Returns what is answered for the item that a change was made for.
 
@@ -50,7 +50,7 @@ class Recalled:
         The table cannot be read.
     """
 
-    def __init__(self, store: ChangeStore, answer: Callable[[Change], dict[str, Any]]) -> None:
+    def __init__(self, store: ChangeLog, answer: Callable[[Change], dict[str, Any]]) -> None:
         self._store = store
         self._answer = answer
         self._groups: dict[str, dict[int, tuple[int, bytes | None]]] = {}  # by request and first item

@@ -12,13 +12,13 @@ from dataclasses import replace
 import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.extensions import is_extension
 
 
-def with_stored_schema(config: ClusterConfig, store: ChangeStore) -> ClusterConfig:
+def with_stored_schema(config: ClusterConfig, store: ChangeLog) -> ClusterConfig:
     """Return `config` with the schema that is in force for this data directory, and remember it.
 
     Raises

@@ -36,7 +36,7 @@ SNAPSHOT_PATTERN = f"{'[0-9]' * 20}-*{SUFFIX}"
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class SnapshotFacts(NamedTuple):
+class SnapshotInfo(NamedTuple):
     """What a snapshot says of itself.
 
     Attributes
@@ -61,7 +61,7 @@ class Snapshot(NamedTuple):
 
     Attributes
     ----------
-    facts : SnapshotFacts
+    facts : SnapshotInfo
     catalogue : PackedCatalogue
     row_version : int64[rows]
         The change that made each row.
@@ -69,7 +69,7 @@ class Snapshot(NamedTuple):
         By id, of subscriptions that have any.
     """
 
-    facts: SnapshotFacts
+    facts: SnapshotInfo
     catalogue: PackedCatalogue
     row_version: I8
     metadata: dict[str, bytes]
@@ -83,7 +83,7 @@ def snapshot_path(data_dir: Path, version: int, lineage: str) -> Path:
 @fault_point("snapshot.write")
 def write_snapshot(
     data_dir: Path,
-    facts: SnapshotFacts,
+    facts: SnapshotInfo,
     catalogue: PackedCatalogue,
     row_version: I8,
     metadata: Mapping[str, bytes],
@@ -182,7 +182,7 @@ def _read(file: PackedFile) -> Snapshot:
     )
     metadata = msgspec.msgpack.decode(file.column("metadata").tobytes(), type=dict[str, bytes])
     return Snapshot(
-        SnapshotFacts(facts["lineage"], facts["version"], facts["next_handle"], facts["schema"]),
+        SnapshotInfo(facts["lineage"], facts["version"], facts["next_handle"], facts["schema"]),
         catalogue,
         file.column("row_version"),
         metadata,

@@ -24,7 +24,7 @@ MARKS_STAMP = int.from_bytes(b"PSCMARK\x01", "little")
 _CLOCK, _VERSION = 2, 4  # words; the stamp is word 0
 
 
-class Marks:
+class Watermarks:
     """The marks of one data directory.
 
     Parameters

@@ -11,18 +11,18 @@ from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.protocol.change_items import ChangeItem
-from pubsub_cluster.shm.catalogue import CatalogueCounts, NewRow, room_for
+from pubsub_cluster.shm.catalogue import CatalogueCounts, NewRow, capacity_needed
 from pubsub_cluster.shm.files.change_groups import Change
 
 
-def room_at_most(change: Change, form: Form) -> CatalogueCounts:
+def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
     """Return a bound of what a change needs, from the size of its expression where nothing expands."""
     expression = change.expression or b""
     if isinstance(form, Conjunction):
         clauses = 1
         literals = predicates = len(form.numbers)
     elif form.clauses is None or b"$" in expression:
-        return room_for(new_row(change, form))
+        return capacity_needed(new_row(change, form))
     else:
         clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
     return CatalogueCounts(

@@ -18,11 +18,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from pubsub_cluster.coordinator.events.retained import RetainedDesk
-from pubsub_cluster.coordinator.storage.change_log import ChangeStore, Committed
-from pubsub_cluster.coordinator.storage.request_origins import Recalled, origin_of
+from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
+from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.throttle import Pace
+from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.coordinator.transport.reply_cache import defect
 from pubsub_cluster.language.errors import (
     BusyError,
@@ -41,7 +41,7 @@ SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
 FIRST_SHARE, SHARE = 0.25, 0.5  # of the coordinator's time, beside other work
 GROUPS_OUTSTANDING_MAX = 64
 CHANGES_OUTSTANDING_MAX = 16_384
-APPLIED_MOST = 1_024  # in one go, of what a slow disk reports at once: some milliseconds for everybody else
+APPLIED_MAX = 1_024  # in one go, of what a slow disk reports at once: some milliseconds for everybody else
 REQUESTS_MAX = 1_024
 REQUESTS_PER_CONNECTION_MAX = 64
 ITEMS_WAITING_MAX = 500_000
@@ -77,30 +77,30 @@ class _Group:
     dependents: list[tuple[ChangeRequest, int]] = field(default_factory=list)
 
 
-class ChangeDesk:
+class ChangeQueue:
     """Stages, commits and applies changes.
 
     Parameters
     ----------
     registry : Registry
-    store : ChangeStore
+    store : ChangeLog
     answer : callable
         ``answer(request_key, fields)`` sends the reply of a finished request.
-    retained : RetainedDesk, optional
+    retained : RetainedService, optional
         Asked about new subscriptions.
-    recalled : Recalled, optional
+    recalled : RecoveredRequests, optional
         Asked about requests of the lives before.
     is_in_use : callable, optional
-        Tells whether anybody publishes at a moment; see `Pace`.
+        Tells whether anybody publishes at a moment; see `Throttle`.
     """
 
     def __init__(
         self,
         registry: Registry,
-        store: ChangeStore,
+        store: ChangeLog,
         answer: Callable[[tuple[str, ...], dict[str, Any]], None],
-        retained: RetainedDesk | None = None,
-        recalled: Recalled | None = None,
+        retained: RetainedService | None = None,
+        recalled: RecoveredRequests | None = None,
         is_in_use: Callable[[float], bool] = lambda now_s: True,
     ) -> None:
         self._registry = registry
@@ -116,7 +116,7 @@ class ChangeDesk:
         self._failed = False
         # By kind: a slice of insertions as large as one of removals takes several times as long.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
-        self._pace = Pace(FIRST_SHARE, SHARE, is_in_use)
+        self._pace = Throttle(FIRST_SHARE, SHARE, is_in_use)
 
     def submit(self, identity: bytes, key: tuple[str, ...], op: Op, items: Any, told_max: Any = 0) -> None:
         """Take a request of a connection; a new subscription is told `told_max` retained events at most.
@@ -171,7 +171,7 @@ class ChangeDesk:
         return bool(self._queues) and not self._failed and not is_full
 
     def is_due(self, now_s: float, others_wait: bool) -> bool:
-        """Tell whether it is the turn of changes; see `Pace.rest_s`."""
+        """Tell whether it is the turn of changes; see `Throttle.rest_s`."""
         return not self._pace.rest_s(now_s, others_wait)
 
     def wait_s(self, now_s: float) -> float:
@@ -271,7 +271,7 @@ class ChangeDesk:
         """The store has reported more than `committed` has taken."""
         return bool(self._reports)
 
-    def committed(self, most: float = APPLIED_MOST) -> bool:
+    def committed(self, most: float = APPLIED_MAX) -> bool:
         """Take reports of the store, of `most` changes or one group; tell whether the catalogue changed."""
         self._pace.begin()
         is_changed = self._committed(most)

@@ -19,7 +19,7 @@ from pubsub_cluster.coordinator.subscriptions.change_items import shape_of
 from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
 from pubsub_cluster.coordinator.subscriptions.metadata import MetadataTable
 from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
-from pubsub_cluster.coordinator.subscriptions.staging import Answer, Live, Staged, Staging
+from pubsub_cluster.coordinator.subscriptions.staging import Answer, LiveSubscription, Staged, Staging
 from pubsub_cluster.language.errors import PubSubError, StartError, UnknownIdError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Schema
@@ -27,7 +27,7 @@ from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
-from pubsub_cluster.shm.catalogue.cutover import CatalogueMove, Copy
+from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
@@ -100,7 +100,7 @@ class Registry:
         """Stage the removal of a live subscription."""
         return self._staging.unsubscribe(subscription_id)
 
-    def live(self, subscription_id: Any) -> tuple[str, int, Live]:
+    def live(self, subscription_id: Any) -> tuple[str, int, LiveSubscription]:
         """Return id, row and what is known of a live subscription, as batches see it now.
 
         Raises
@@ -135,11 +135,11 @@ class Registry:
         """Rows of the catalogue that no later batch sees."""
         return self.catalogue.counts().rows - self.live_count
 
-    def begin_move(self, copy: Copy) -> CatalogueMove:
+    def begin_move(self, copy: Copy) -> CatalogueCutover:
         """Begin to make a copy the catalogue; changes go on meanwhile."""
-        return CatalogueMove(self.catalogue, copy)
+        return CatalogueCutover(self.catalogue, copy)
 
-    def ready_move(self, move: CatalogueMove) -> None:
+    def ready_move(self, move: CatalogueCutover) -> None:
         """Have room in the copy for what is staged: `finish_move` need not wait for pages then.
 
         Raises
@@ -147,9 +147,9 @@ class Registry:
         LimitError, SegmentError
             There is none; the catalogue is still the old one.
         """
-        move.new.ensure_room(self._staging.room)
+        move.new.ensure_capacity(self._staging.room)
 
-    def finish_move(self, move: CatalogueMove) -> None:
+    def finish_move(self, move: CatalogueCutover) -> None:
         """Make the copy the catalogue.
 
         Raises
@@ -170,7 +170,7 @@ class Registry:
         return self._live.settle(bucket_count) or self.row_versions.settle_some()
 
     def _ensure_room(self, room: CatalogueCounts) -> None:
-        self.catalogue.ensure_room(room)
+        self.catalogue.ensure_capacity(room)
 
     def _rows_of(self, names: Sequence[str]) -> list[int]:
         return self._live.find_many(names, self._reader.subscription_ids)
@@ -184,12 +184,14 @@ class Registry:
         known = {number: self._reader.owner_name(number) for number in set(numbers) if number >= 0}
         return handles, [known.get(number, "") for number in numbers]
 
-    def _live_row(self, row: int, name: str) -> Live:
+    def _live_row(self, row: int, name: str) -> LiveSubscription:
         columns = self.catalogue.columns
         owner = self._reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
         window = window_of(columns, windows, row) if windows else None
-        return Live(int(columns.handle[row]), owner, *given_window(window), self._metadata.get(name))
+        return LiveSubscription(
+            int(columns.handle[row]), owner, *given_window(window), self._metadata.get(name)
+        )
 
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:

@@ -18,8 +18,8 @@ import msgspec
 from pubsub_cluster.coordinator.storage.change_log import ADDED
 from pubsub_cluster.coordinator.subscriptions.change_items import (
     body_of,
+    capacity_bound,
     or_none,
-    room_at_most,
     shape_of,
 )
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
@@ -51,7 +51,7 @@ _UPDATE_KEYS = _SUBSCRIBE_KEYS - {"owner"}
 Answer: TypeAlias = dict[str, Any]
 
 
-class Live(NamedTuple):
+class LiveSubscription(NamedTuple):
     """What a later change needs to know of a live subscription."""
 
     handle: int
@@ -82,7 +82,7 @@ class Staging:
         Handles and owners of the subscriptions of such rows.
     live_of : callable
         What is known of the subscription of a row and an id.
-    ensure_room : callable
+    ensure_capacity : callable
         Raises unless the catalogue can hold that many more items beside what it holds.
     count_live : callable
         How many subscriptions batches see now.
@@ -103,8 +103,8 @@ class Staging:
         find_row: Callable[[str], int],
         find_rows: Callable[[Sequence[str]], list[int]],
         named: Callable[[Sequence[int]], tuple[list[int], list[str]]],
-        live_of: Callable[[int, str], Live],
-        ensure_room: Callable[[CatalogueCounts], None],
+        live_of: Callable[[int, str], LiveSubscription],
+        ensure_capacity: Callable[[CatalogueCounts], None],
         count_live: Callable[[], int],
         make_reader: Callable[[Schema, Limits], ExpressionReader] = ExpressionReader,
     ) -> None:
@@ -118,7 +118,7 @@ class Staging:
         self._find_rows = find_rows
         self._named = named
         self._live_of = live_of
-        self._ensure_room = ensure_room
+        self._ensure_room = ensure_capacity
         self._count_live, self._staged_live = count_live, 0  # in force, added by staged changes
         self._overlay: dict[str, Change] = {}  # by id: the last staged change
         self._staged: deque[Staged] = deque()
@@ -332,19 +332,21 @@ class Staging:
             )
         return name
 
-    def _known(self, given: Any) -> tuple[str, Live]:
+    def _known(self, given: Any) -> tuple[str, LiveSubscription]:
         name = check_name(given, what="subscription id", limits=self.limits)
         live = self._find(name)
         if live is None:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
         return name, live
 
-    def _find(self, name: str) -> Live | None:
+    def _find(self, name: str) -> LiveSubscription | None:
         change = self._overlay.get(name)
         if change is not None:
             if change.operation == UNSUBSCRIBE:
                 return None
-            return Live(change.handle, change.owner, change.valid_from, change.valid_until, change.metadata)
+            return LiveSubscription(
+                change.handle, change.owner, change.valid_from, change.valid_until, change.metadata
+            )
         row = self._find_row(name)
         return None if row < 0 else self._live_of(row, name)
 
@@ -365,7 +367,7 @@ class Staging:
 
     def _take_room(self, change: Change, form: Form) -> CatalogueCounts:
         """Make sure, before it is durable, that the catalogue can hold the change beside all staged ones."""
-        room = room_at_most(change, form)
+        room = capacity_bound(change, form)
         all_rooms = room if self.room is NO_COUNTS else CatalogueCounts._make(map(add, self.room, room))
         self._ensure_room(all_rooms)
         self.room = all_rooms

@@ -36,7 +36,7 @@ takes for a given rate of changes stays the same: fewer steps only let changes w
 TUNER_NICENESS = 7  # gives way to workers, yet a saturated machine still gets new generations
 
 
-class Desk(Protocol):
+class ChildHandler(Protocol):
     """Whoever looks after a child alone: told its messages and its death."""
 
     def heard(self, body: bytes) -> None: ...
@@ -77,12 +77,12 @@ class Backend:
         self._due: dict[int | None, float] = {}
         self._gentle: set[int | None] = set()  # workers to be started while others answer
         self._places: dict[int | None, int] = {}
-        self._desks: dict[int | None, Desk] = {}
+        self._desks: dict[int | None, ChildHandler] = {}
         self.pinned: dict[int, int | None] = {}
 
     # ---- processes -----------------------------------------------------------------------------
 
-    def attach(self, child: int, desk: Desk) -> None:
+    def attach(self, child: int, desk: ChildHandler) -> None:
         """Let a desk look after a child: its messages and its death are told to nobody else."""
         self._desks[child] = desk
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 
 import zmq
 
-from pubsub_cluster.coordinator.transport.send_backlog import Unread
+from pubsub_cluster.coordinator.transport.send_backlog import SendBacklog
 from pubsub_cluster.coordinator.transport.sockets import (
     COPIED_SIZE_BYTES_MAX,
     LAST,
@@ -48,7 +48,7 @@ SEND_QUEUE_MESSAGES_MAX = 1_000
 RECEIVE_QUEUE_MESSAGES_MAX = 1_000
 MESSAGES_PER_TURN = 256
 TURN_S = 0.002  # what piled up in a pause is taken in slices: workers that are done would wait for all of it
-TOGETHER_PEERS_MAX = 4_096
+MULTIPART_PEERS_MAX = 4_096
 
 
 class Frontend:
@@ -78,7 +78,7 @@ class Frontend:
         bind(self.socket, endpoints)
         self.dropped_replies = 0
         self._together: set[bytes] = set()
-        self.unread = Unread()
+        self.unread = SendBacklog()
 
     def receive(self) -> Iterator[tuple[bytes, Message | PublishRequest | PubSubError]]:
         """Yield what has arrived, at most a turn's worth: a checked request, or why it is none.
@@ -104,7 +104,7 @@ class Frontend:
 
     def takes_together(self, identity: bytes, on: bool) -> None:
         """Remember that a connection takes several answers in one message; forgetting it does no harm."""
-        if len(self._together) >= TOGETHER_PEERS_MAX:
+        if len(self._together) >= MULTIPART_PEERS_MAX:
             self._together.clear()
         if on:
             self._together.add(identity)

@@ -100,7 +100,7 @@ class Waiting(enum.Enum):
     IN_PROGRESS = enum.auto()
 
 
-class ReplyWindow:
+class ReplyCache:
     """Recent replies by key.
 
     Parameters

@@ -39,7 +39,7 @@ class _Peer:
     followed_bytes: int = 0
 
 
-class Unread:
+class SendBacklog:
     """Bytes on their way to peers.
 
     Parameters

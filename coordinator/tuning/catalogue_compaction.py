@@ -21,16 +21,16 @@ from typing import Any
 from pubsub_cluster.coordinator.scheduling.instructions import Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.throttle import Pace
+from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.copy import Renumbered
-from pubsub_cluster.shm.catalogue.cutover import CatalogueMove, Copy
+from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.owner import unlink_segment
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
 
 WORK_S, TIDY_UP_S = 0.0025, 0.001  # of one turn of the coordinator's loop
@@ -41,7 +41,7 @@ LEFTOVERS = 1_024  # predicates of the old epoch let go of in one go
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class EpochDesk:
+class CatalogueCompactor:
     """The change from one epoch to the next.
 
     Parameters
@@ -53,7 +53,7 @@ class EpochDesk:
     failed : callable
         Called with a build that was given up, and why.
     is_in_use : callable
-        Tells whether anybody publishes at a moment; see `Pace`.
+        Tells whether anybody publishes at a moment; see `Throttle`.
 
     Attributes
     ----------
@@ -76,11 +76,11 @@ class EpochDesk:
         self._moved = moved
         self._failed = failed
         self._build: wire.Built | None = None
-        self._move: CatalogueMove | None = None
+        self._move: CatalogueCutover | None = None
         self._leftovers: list[Any] = []
         self._is_settling = False
-        self._pace = Pace(FIRST_SHARE, SHARE, is_in_use)
-        self._tidy_up_pace = Pace(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
+        self._pace = Throttle(FIRST_SHARE, SHARE, is_in_use)
+        self._tidy_up_pace = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
         self._is_level = False  # nothing was left to carry over when last looked at
         self.moves = 0
         self.last: dict[str, Any] = {}
@@ -113,7 +113,7 @@ class EpochDesk:
         return self._pace_now.rest_s(now_s) if self.busy else math.inf
 
     @property
-    def _pace_now(self) -> Pace:
+    def _pace_now(self) -> Throttle:
         return self._tidy_up_pace if self._move is None else self._pace
 
     def work(self) -> list[Instruction]:
@@ -131,7 +131,7 @@ class EpochDesk:
             while self.busy and monotonic() - begin_s < TIDY_UP_S:
                 self._tidy_up()
             if not self.busy:
-                give_back_memory()
+                release_memory()
             return []
         try:
             while self._move.step():
@@ -145,7 +145,7 @@ class EpochDesk:
             return self._give_up(error)
 
     @fault_point("epoch.finish")
-    def _finish(self, move: CatalogueMove) -> list[Instruction]:
+    def _finish(self, move: CatalogueCutover) -> list[Instruction]:
         started_s = monotonic()
         old = self._registry.catalogue
         dropped = self._registry.dead_count

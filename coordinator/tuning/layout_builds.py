@@ -10,7 +10,7 @@ from typing import Any
 
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
 from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupDesk, Situation
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupingInput, GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import OpenBatch
 from pubsub_cluster.coordinator.resources import Resources
@@ -18,38 +18,40 @@ from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruc
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import Backend
-from pubsub_cluster.coordinator.tuning.catalogue_compaction import EpochDesk
+from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
-from pubsub_cluster.coordinator.tuning.settings import Knobs
-from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerDesk
+from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
+from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState
 from pubsub_cluster.language.errors import error_from_dict
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
-from pubsub_cluster.system.memory import give_back_memory
+from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
-class BuildingDesk:
+class LayoutBuildService:
     """Sends the tuner samples and build requests, and installs the layouts that it builds."""
 
     resources: Resources
     backend: Backend
     scheduler: Scheduler
     registry: Registry
-    tuner: TunerDesk
-    knobs: Knobs
+    tuner: TunerState
+    knobs: RuntimeSettings
     self_check: SelfCheck
-    groups: GroupDesk
+    groups: GroupManager
     multicast: Multicast
     carry_out: CarryOut
     is_publishing: Callable[[float], bool]  # catalogue compaction is throttled while it returns True
 
     def __post_init__(self) -> None:
         self._removed_seen = 0
-        self.epochs = EpochDesk(self.registry, self.scheduler, self._moved, self._failed, self.is_publishing)
+        self.epochs = CatalogueCompactor(
+            self.registry, self.scheduler, self._moved, self._failed, self.is_publishing
+        )
 
     def sample_or_release(self, batch: OpenBatch) -> None:
         """Lend a matched batch's chunk to the tuner if it needs a sample; otherwise free the chunk."""
@@ -115,7 +117,7 @@ class BuildingDesk:
         tuner = self.tuner
         if tuner.ready and tuner.building is None and not self.epochs.busy:
             registry, layout = self.registry, self.scheduler.current
-            situation = Situation(registry.catalogue, registry.version, layout, tuner.policy.sample_count)
+            situation = GroupingInput(registry.catalogue, registry.version, layout, tuner.policy.sample_count)
             request = self.groups.wanted(situation, now_s)
             if request is not None:
                 self.backend.send_tuner(request)
@@ -137,7 +139,7 @@ class BuildingDesk:
         self.tuner.policy.published(base_rows, time.monotonic())
         extra = event("swapped", generation=generation, rows=base_rows)
         log.info("swapped to index generation %d: rows=%d", generation, base_rows, extra=extra)
-        give_back_memory()
+        release_memory()
 
     def refused(self, generation: int, error: dict[str, Any], now_s: float) -> list[Instruction]:
         """A worker cannot map a generation; give one up that comes with an epoch."""

@@ -26,7 +26,7 @@ DELTA_ROWS_LARGE_SHARE = 1.0
 """Of the layout's rows: while a load doubles them, all builds together cost two of the last."""
 LEFT_SHARE_MAX = 0.5
 """Of a costly delta, that would be there again after a build."""
-BORNE_FACTOR = 8.0  # of a build's cost, where it would be there again
+CHURN_TOLERANCE_FACTOR = 8.0  # of a build's cost, where it would be there again
 LOOK_INTERVAL_S = 1.0
 MOMENT_S, MOMENTS_MAX = 0.25, 256  # how many rows there were, for about a minute: builds take less
 QUIET_S = 0.5
@@ -45,7 +45,7 @@ RECLAIM_REST_SHARE = 0.02
 
 
 @dataclass(slots=True)
-class FoldPolicy:
+class RebuildPolicy:
     """Decides when the tuner is asked for a new generation.
 
     Attributes
@@ -160,7 +160,7 @@ class FoldPolicy:
 
     def _is_of_use(self, now_s: float, live_from: Callable[[int], int]) -> bool:
         """Tell whether a build would leave a good deal less of the delta, or it has been borne for long."""
-        if self.delta_cost_us >= BORNE_FACTOR * 1e6 * self.build_cpu_s:
+        if self.delta_cost_us >= CHURN_TOLERANCE_FACTOR * 1e6 * self.build_cpu_s:
             return True
         begun_s = now_s - self.build_s
         rows = next((rows for at_s, rows in reversed(self.moments) if at_s <= begun_s), self.base_rows)

@@ -10,35 +10,35 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.coordinator.config import ClusterConfig, check_bounds
-from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT, GroupDesk
+from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT, GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.storage.settings_file import Settings, read_settings, write_settings
 from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistics, remove_statistics
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
-from pubsub_cluster.coordinator.tuning.tuner_state import TunerDesk
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds, Tune
 
 THRESHOLDS = ("bm_max", "b_min", "rp_min")
-MULTICAST_MOST = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
-MOST = {**MULTICAST_MOST, "tree": 1.0}  # `tree` is accepted for compatibility and has no effect
-NAMES = (*THRESHOLDS, "retune_interval_s", "self_check_rows", *MOST)
+MULTICAST_MAXIMUMS = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
+MAXIMUMS = {**MULTICAST_MAXIMUMS, "tree": 1.0}  # `tree` is accepted for compatibility and has no effect
+NAMES = (*THRESHOLDS, "retune_interval_s", "self_check_rows", *MAXIMUMS)
 WHOLE = ("self_check_rows", "multicast_groups", "tree")
 log = logging.getLogger(__name__)
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
-class Knobs:
+class RuntimeSettings:
     """Run-time settings, persisted in the data directory until reset; `config` has the defaults."""
 
     config: ClusterConfig
     backend: Backend
-    tuner: TunerDesk
+    tuner: TunerState
     self_check: SelfCheck
     multicast: Multicast
-    groups: GroupDesk
+    groups: GroupManager
     data_dir: Path
 
     def __post_init__(self) -> None:
@@ -183,10 +183,10 @@ def _checked(name: Any, value: Any) -> float:
         return number
     if name in WHOLE and number != int(number):
         raise ProtocolError(f"`{name}` is not a whole number", seen=value)
-    if name not in MOST:
+    if name not in MAXIMUMS:
         check_bounds(name, number, LimitError)
-    elif not 0 <= number <= MOST[name]:
-        limit = f"0 to {MOST[name]:g}"
+    elif not 0 <= number <= MAXIMUMS[name]:
+        limit = f"0 to {MAXIMUMS[name]:g}"
         raise LimitError(f"the setting `{name}` is out of range", seen=value, limit=limit)
     return number
 

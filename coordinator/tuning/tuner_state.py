@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
-from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, FoldPolicy
+from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, RebuildPolicy
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueColumns
@@ -46,20 +46,20 @@ class Build:
 
 
 @dataclass(slots=True)
-class TunerDesk:
+class TunerState:
     """State of the tuner.
 
     Attributes
     ----------
     owner : Owner
         In whose name the tuner's segments are created.
-    policy : FoldPolicy
+    policy : RebuildPolicy
     grouping_since_s : float or None
         When it was asked for groups that it is forming.
     """
 
     owner: Owner
-    policy: FoldPolicy
+    policy: RebuildPolicy
     ready: bool = False
     lent_chunk: int | None = None
     sampled_at_s: float = 0.0

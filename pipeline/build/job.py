@@ -47,9 +47,9 @@ from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.prepare.raw import LEAVE_OUT, bad_file
 from pubsub_cluster.shm.files.layout_folder import (
-    ChangesFacts,
+    ChangesInfo,
     LayoutGeneration,
-    PartFacts,
+    PartInfo,
     begin_generation,
     publish_generation,
 )
@@ -170,11 +170,9 @@ def _made(work: Path, begun: LayoutGeneration, told: Told, part_count: int) -> L
         "layouts": [one["summary"] for one in of_parts],
     }
     return begun._replace(
-        parts=tuple(PartFacts(**one) for one in _put_in_place(work, begun.folder, "part", of_parts)),
+        parts=tuple(PartInfo(**one) for one in _put_in_place(work, begun.folder, "part", of_parts)),
         facts={**begun.facts, **facts},
-        changes=tuple(
-            ChangesFacts(**one) for one in _put_in_place(work, begun.folder, "changes", of_changes)
-        ),
+        changes=tuple(ChangesInfo(**one) for one in _put_in_place(work, begun.folder, "changes", of_changes)),
     )
 
 

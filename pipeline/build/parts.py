@@ -23,7 +23,7 @@ from pubsub_cluster.protocol.batch.payload import payload_from_columns
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
-from pubsub_cluster.shm.files.layout_folder import ChangesFacts, PartFacts, write_changes, write_part
+from pubsub_cluster.shm.files.layout_folder import ChangesInfo, PartInfo, write_changes, write_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.report import summarise
@@ -93,7 +93,7 @@ def make_part(
     sample: EventStatistics | None = None,
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
-) -> tuple[PartFacts, dict[str, Any]]:
+) -> tuple[PartInfo, dict[str, Any]]:
     """Merge fragments, build the layout of what they hold, and write the part.
 
     Parameters
@@ -113,7 +113,7 @@ def make_part(
 
     Returns
     -------
-    PartFacts
+    PartInfo
     dict
         Figures of the layout (`tuner.report`).
 
@@ -143,7 +143,7 @@ def make_part(
     return write_part(path, packed, layout), summary
 
 
-def make_changes(work: Path, placed: Placed, path: Path) -> ChangesFacts:
+def make_changes(work: Path, placed: Placed, path: Path) -> ChangesInfo:
     """Write the changes that make a fragment's subscriptions; raises `StoreError`."""
     fragment = map_fragment(work / placed.file)
     handles = handles_of(fragment, placed.first + 1)

@@ -15,7 +15,7 @@ from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, subscription_from
 from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.coordinator.storage.clock import Clock, check_instant
+from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import Event, change_items, chunks_of, document_of, written_form
 from pubsub_cluster.embedded.matcher import Matcher
@@ -181,7 +181,7 @@ class Engine:
         """
         format, document = document_of(event)
         if at is not None:
-            check_instant("at", at)
+            check_timestamp("at", at)
             if not self._has_injected_clock:
                 raise CallerError(
                     "this engine judges validity by the system's clock",
@@ -229,7 +229,7 @@ class Engine:
         """
         table = self._table
         if at is not None:
-            check_instant("at", at)
+            check_timestamp("at", at)
         format, document = document_of(event)
         header, buffers, _ = payload_from_documents(format, [document])
         check_payload(header, buffers, table.limits)

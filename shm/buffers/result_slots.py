@@ -19,7 +19,7 @@ from pubsub_cluster.system.fault_points import fault_point
 
 FAMILY = "result_slot"
 EVENTS_SHARE = 8  # of a slot's words, one in eight is for counts
-SLOT_WORDS_LEAST = 64
+SLOT_WORDS_MIN = 64
 _COLUMNS = ("first_event", "event_count", "match_count", "counts", "rows")
 
 
@@ -51,7 +51,7 @@ class ResultSlots:
         SegmentError
             No room.
         """
-        words = max(slot_size_bytes // 4, SLOT_WORDS_LEAST)
+        words = max(slot_size_bytes // 4, SLOT_WORDS_MIN)
         page_events = words // EVENTS_SHARE
         lengths = {"slots": slot_count, "page_events": page_events, "page_rows": words - page_events}
         return cls(FamilySegment.create(FAMILY, lengths, generation, owner))

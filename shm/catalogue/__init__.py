@@ -19,7 +19,7 @@ from pubsub_cluster.shm.catalogue.codec import (
     FLAG_LO_OPEN,
     TEXT_OPERATOR_NAMES,
 )
-from pubsub_cluster.shm.catalogue.draft import NewRow, NewRows, room_for
+from pubsub_cluster.shm.catalogue.draft import NewRow, NewRows, capacity_needed
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import NO_COUNTS, CatalogueColumns, CatalogueCounts, capacity_for
 from pubsub_cluster.shm.catalogue.writer import CatalogueWriter
@@ -39,5 +39,5 @@ __all__ = [
     "NewRow",
     "NewRows",
     "capacity_for",
-    "room_for",
+    "capacity_needed",
 ]

@@ -48,7 +48,7 @@ class Copy(NamedTuple):
     rooms: Renumbered | None = None
 
 
-class CatalogueMove:
+class CatalogueCutover:
     """Makes a copy the catalogue.
 
     Parameters

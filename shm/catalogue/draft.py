@@ -74,7 +74,7 @@ class NewRows(NamedTuple):
     valid_until: Sequence[int | None]
 
 
-def room_for(new_row: NewRow) -> CatalogueCounts:
+def capacity_needed(new_row: NewRow) -> CatalogueCounts:
     """Return what a row needs at most, when nothing of it is known to the catalogue yet."""
     form = new_row.form
     if isinstance(form, Conjunction):

@@ -60,7 +60,7 @@ CAPACITY_PER_ROW = CatalogueCounts(
     attributes=1,
     owners=1,
 )
-CAPACITY_LEAST = CatalogueCounts(
+CAPACITY_MIN = CatalogueCounts(
     rows=1,
     windows=1,
     id_bytes=1 << 24,
@@ -119,8 +119,7 @@ assert CatalogueColumns._fields == tuple(_SYMBOLS), "CatalogueColumns and the ta
 def capacity_for(rows_max: int) -> CatalogueCounts:
     """Return the room of every pool for `rows_max` rows."""
     room = (
-        max(rows_max * per_row, least)
-        for per_row, least in zip(CAPACITY_PER_ROW, CAPACITY_LEAST, strict=True)
+        max(rows_max * per_row, least) for per_row, least in zip(CAPACITY_PER_ROW, CAPACITY_MIN, strict=True)
     )
     capacity: dict[str, int] = CatalogueCounts(*room)._asdict()
     if rows_max > np.iinfo(np.int32).max:

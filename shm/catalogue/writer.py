@@ -33,8 +33,8 @@ from pubsub_cluster.shm.catalogue.store import (
 from pubsub_cluster.shm.segments.segment import Owner
 from pubsub_cluster.system.fault_points import fault_point
 
-ROOM_AHEAD_SHARE = 16
-ROOM_AHEAD_ITEMS = 4_096
+RESERVE_AHEAD_SHARE = 16
+RESERVE_AHEAD_ITEMS = 4_096
 
 
 class CatalogueWriter:
@@ -117,7 +117,7 @@ class CatalogueWriter:
         """Return what has been appended so far."""
         return self._counts
 
-    def ensure_room(self, needed: CatalogueCounts) -> None:
+    def ensure_capacity(self, needed: CatalogueCounts) -> None:
         """Reserve room for `needed` more items of each pool, so that a later append cannot fail.
 
         Raises
@@ -131,7 +131,7 @@ class CatalogueWriter:
             wanted = CatalogueCounts(*map(add, self._counts, needed))
             ahead = CatalogueCounts(
                 *(
-                    max(have, want, min(most, want + want // ROOM_AHEAD_SHARE + ROOM_AHEAD_ITEMS))
+                    max(have, want, min(most, want + want // RESERVE_AHEAD_SHARE + RESERVE_AHEAD_ITEMS))
                     for want, have, most in zip(wanted, self._ensured, self.capacity, strict=True)
                 )
             )

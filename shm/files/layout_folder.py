@@ -46,7 +46,7 @@ _CATALOGUE, _LAYOUT = "catalogue.", "layout."
 _CATALOGUE_COLUMNS = [name for name in CatalogueColumns._fields if name != "removed_version"]
 
 
-class PartFacts(NamedTuple):
+class PartInfo(NamedTuple):
     """What the manifest says of a part.
 
     Attributes
@@ -63,7 +63,7 @@ class PartFacts(NamedTuple):
     size_bytes: int
 
 
-class ChangesFacts(NamedTuple):
+class ChangesInfo(NamedTuple):
     """What the manifest says of a file of changes.
 
     Attributes
@@ -87,19 +87,19 @@ class LayoutGeneration(NamedTuple):
         Its own folder.
     generation : int
     schema : Schema
-    parts : tuple of PartFacts
+    parts : tuple of PartInfo
     facts : dict
         What else the builder has to say.
-    changes : tuple of ChangesFacts
+    changes : tuple of ChangesInfo
         In the order of their versions; none where a folder is for matching alone.
     """
 
     folder: Path
     generation: int
     schema: Schema
-    parts: tuple[PartFacts, ...]
+    parts: tuple[PartInfo, ...]
     facts: dict[str, Any]
-    changes: tuple[ChangesFacts, ...] = ()
+    changes: tuple[ChangesInfo, ...] = ()
 
     @property
     def paths(self) -> list[Path]:
@@ -149,7 +149,7 @@ class MappedChanges(NamedTuple):
     metadata: dict[str, bytes]
 
 
-def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> PartFacts:
+def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> PartInfo:
     """Write a part; complete when this returns, absent when it raises.
 
     Parameters
@@ -170,7 +170,7 @@ def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> Pa
         for name, column in layout._asdict().items():
             file.add(_LAYOUT + name, column)
         size_bytes = file.finish({"counts": list(catalogue.counts), "versions": _versions()})
-    return PartFacts(path.name, catalogue.counts.rows, size_bytes)
+    return PartInfo(path.name, catalogue.counts.rows, size_bytes)
 
 
 def map_part(path: Path) -> MappedPart:
@@ -193,14 +193,14 @@ def map_part(path: Path) -> MappedPart:
 
 def write_changes(
     path: Path, groups: Iterable[list[Change]], handle: U8, metadata: dict[str, bytes]
-) -> ChangesFacts:
+) -> ChangesInfo:
     """Write the changes that make subscriptions; parameters as in `MappedChanges`."""
     with PackedWriter(path, CHANGES_KIND) as file:
         write_groups(file, groups)
         file.add("handle", handle)
         file.add("metadata", np.frombuffer(msgspec.msgpack.encode(metadata), np.uint8))
         size_bytes = file.finish({"subscriptions": len(handle)})
-    return ChangesFacts(path.name, len(handle), size_bytes)
+    return ChangesInfo(path.name, len(handle), size_bytes)
 
 
 def map_changes(path: Path) -> MappedChanges:
@@ -304,9 +304,9 @@ def open_folder(root: Path, generation: int | None = None) -> LayoutGeneration:
         folder,
         body["generation"],
         Schema.from_json(body["schema"]),
-        tuple(PartFacts(**part) for part in body["parts"]),
+        tuple(PartInfo(**part) for part in body["parts"]),
         body["facts"],
-        tuple(ChangesFacts(**one) for one in body.get("changes", ())),
+        tuple(ChangesInfo(**one) for one in body.get("changes", ())),
     )
 
 

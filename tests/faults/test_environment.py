@@ -18,9 +18,9 @@ from click.testing import CliRunner
 
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeStore
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.clock import Clock
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Marks
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
 from pubsub_cluster.language.errors import CallerError, PubSubError, StartError, StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
@@ -189,7 +189,7 @@ def test_full_shared_memory_refuses_what_does_not_fit(tmp_data_dir: Path) -> Non
 
 def test_a_truncated_store_is_said_or_complete(tmp_path: Path) -> None:
     """Wherever the file ends, either every change is read or the error says that they are not."""
-    store = ChangeStore(tmp_path, "full")
+    store = ChangeLog(tmp_path, "full")
     store.start()
     for version in range(1, 301):
         store.commit([Change(version, SUBSCRIBE, version, f"s{version}", "me", b'"x = 1"' * 30, None, None)])
@@ -200,7 +200,7 @@ def test_a_truncated_store_is_said_or_complete(tmp_path: Path) -> None:
         path.write_bytes(whole[:keep])
         found: list[int] = []
         try:
-            again = ChangeStore(tmp_path, "full")
+            again = ChangeLog(tmp_path, "full")
         except StoreError as error:
             assert error.remedy
             continue
@@ -230,12 +230,14 @@ def test_a_restart_goes_on_from_the_clock_that_was_told(
 ) -> None:
     now_us = 5_000_000
     monkeypatch.setattr(time, "time_ns", lambda: now_us * 1_000)
-    assert Clock(injected=False, marks=Marks(tmp_path)).at(None) == 5_000_000
+    assert Clock(injected=False, marks=Watermarks(tmp_path)).at(None) == 5_000_000
     now_us = 1_000_000
-    assert Clock(injected=False, marks=Marks(tmp_path)).at(None) == 5_000_000, "what has expired stays so"
+    assert Clock(injected=False, marks=Watermarks(tmp_path)).at(None) == 5_000_000, (
+        "what has expired stays so"
+    )
     assert "clock is 4.0 s behind" in caplog.text
     (tmp_path / MARKS_FILE).unlink()
-    assert Clock(injected=False, marks=Marks(tmp_path)).at(None) == 1_000_000
+    assert Clock(injected=False, marks=Watermarks(tmp_path)).at(None) == 1_000_000
 
 
 def test_nothing_but_validity_looks_at_the_wall_clock() -> None:

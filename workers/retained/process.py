@@ -27,7 +27,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.process import SYSTEM_TURN_US, leave, take_turns, tie_to_parent
+from pubsub_cluster.system.process import DEFAULT_SLICE_US, leave, set_time_slice, tie_to_parent
 from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, told_as_json
 
@@ -208,7 +208,7 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
-    take_turns(SYSTEM_TURN_US)  # its parent's are short
+    set_time_slice(DEFAULT_SLICE_US)  # its parent's are short
     configure_logging("retainer")
     return RetainerLoop(options.endpoint).run()
 

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.receivers import (
     Receiver,
     Receivers,
@@ -67,10 +67,10 @@ class Outbox:
 
     Parameters
     ----------
-    bounds : Bounds
+    bounds : OutboxQuotas
     """
 
-    def __init__(self, bounds: Bounds) -> None:
+    def __init__(self, bounds: OutboxQuotas) -> None:
         self._bounds = bounds
         self.receivers = Receivers()
         self._records: dict[int, Record] = {}  # the oldest first

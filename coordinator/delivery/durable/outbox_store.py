@@ -73,19 +73,19 @@ _READ = "SELECT publisher, batch_id, shares, body, crc FROM records WHERE record
 _LAST = "SELECT seq FROM sqlite_sequence WHERE name = 'receivers'"
 
 
-class Make(NamedTuple):
+class AddReceiver(NamedTuple):
     """Store a new receiver."""
 
     receiver: StoredReceiver
 
 
-class Remove(NamedTuple):
+class RemoveReceiver(NamedTuple):
     """Forget a receiver."""
 
     receiver: int
 
 
-class Read(NamedTuple):
+class ReadRecords(NamedTuple):
     """Read records."""
 
     numbers: Sequence[int]
@@ -95,10 +95,10 @@ class Shrink(NamedTuple):
     """Give some free pages back."""
 
 
-Job: TypeAlias = StoredRecord | Make | Remove | Settled | Read | Shrink
+Job: TypeAlias = StoredRecord | AddReceiver | RemoveReceiver | Settled | ReadRecords | Shrink
 
 
-class Done(NamedTuple):
+class JobResult(NamedTuple):
     """What became of a job: `error` is None when it is durable, or read.
 
     Attributes
@@ -152,7 +152,7 @@ class OutboxStore:
                 )
             _let_it_shrink(connection)
         self._file.opened()
-        self._thread: CommitThread[Job, Done] = CommitThread(
+        self._thread: CommitThread[Job, JobResult] = CommitThread(
             "records for durable receivers", QUEUED_JOBS_MAX, self._do, self._disconnect
         )
 
@@ -193,7 +193,7 @@ class OutboxStore:
         """Queue a job, which `poll` reports later; raises `StoreError` when too many wait already."""
         self._thread.put(job)
 
-    def poll(self) -> list[Done]:
+    def poll(self) -> list[JobResult]:
         """Return the jobs whose fate is known since the last call, in order."""
         return self._thread.poll()
 
@@ -208,8 +208,8 @@ class OutboxStore:
     def _connect(self) -> sqlite3.Connection:
         return self._file.connect()
 
-    def _do(self, jobs: list[Job]) -> list[Done]:
-        writes = [job for job in jobs if not isinstance(job, Read | Shrink)]
+    def _do(self, jobs: list[Job]) -> list[JobResult]:
+        writes = [job for job in jobs if not isinstance(job, ReadRecords | Shrink)]
         records = [job for job in writes if isinstance(job, StoredRecord)] if self._failure is None else []
         others = [job for job in writes if not isinstance(job, StoredRecord)]
         error: StoreError | None = None
@@ -240,18 +240,18 @@ class OutboxStore:
             self.free_pages = 0
 
     @fault_point("outbox.report")
-    def _reports(self, jobs: list[Job], error: StoreError | None) -> list[Done]:
-        found: list[Done] = []
+    def _reports(self, jobs: list[Job], error: StoreError | None) -> list[JobResult]:
+        found: list[JobResult] = []
         for job in jobs:
-            if isinstance(job, Read):
+            if isinstance(job, ReadRecords):
                 found.append(self._read(job))
             elif isinstance(job, StoredRecord):
-                found.append(Done(job, self._failure))
+                found.append(JobResult(job, self._failure))
             else:
-                found.append(Done(job, error))
+                found.append(JobResult(job, error))
         return found
 
-    def _read(self, job: Read) -> Done:
+    def _read(self, job: ReadRecords) -> JobResult:
         found: dict[int, OpenRecord | None] = {}
         try:
             with self._file.explained("read"):
@@ -259,8 +259,8 @@ class OutboxStore:
                     row = self._own_connection().execute(_READ, (number,)).fetchone()
                     found[number] = None if row is None else _opened(row)
         except StoreError as error:
-            return Done(job, error)
-        return Done(job, None, found)
+            return JobResult(job, error)
+        return JobResult(job, None, found)
 
     def _own_connection(self) -> sqlite3.Connection:
         if self._connection is None:
@@ -281,16 +281,18 @@ def _opened(row: tuple[str, str, bytes, bytes, int]) -> OpenRecord | None:
 
 @fault_point("outbox.write")
 def _write(
-    connection: sqlite3.Connection, records: list[StoredRecord], others: list[Make | Remove | Settled]
+    connection: sqlite3.Connection,
+    records: list[StoredRecord],
+    others: list[AddReceiver | RemoveReceiver | Settled],
 ) -> None:
     with connection:
         rows = [(r.number, r.publisher, r.batch_id, r.crc, r.shares, r.body) for r in records]
         connection.executemany(_KEEP, rows)
         for job in others:
             match job:
-                case Make(receiver):
+                case AddReceiver(receiver):
                     connection.execute(_MAKE, receiver)
-                case Remove(number):
+                case RemoveReceiver(number):
                     connection.execute(_REMOVE, (number,))
                 case Settled(receivers, finished):
                     moved = [(r.acked, r.head, r.dropped, r.number) for r in receivers]

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pubsub_cluster.coordinator.config import ClusterConfig
 
 
-class Bounds(NamedTuple):
+class OutboxQuotas(NamedTuple):
     """What the outbox may hold.
 
     Attributes
@@ -26,7 +26,7 @@ class Bounds(NamedTuple):
     all_size_bytes_max: int = 4 << 30
 
     @classmethod
-    def of(cls, config: ClusterConfig) -> Bounds:
+    def of(cls, config: ClusterConfig) -> OutboxQuotas:
         """Return the bounds that an operator has set."""
         return cls(
             config.durable_receivers_max,

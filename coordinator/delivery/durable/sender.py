@@ -13,7 +13,7 @@ from typing import Any
 
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import OpenRecord
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import Done, Read
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import JobResult, ReadRecords
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.protocol.messages import Buffer, notify_frames
@@ -27,14 +27,14 @@ OPEN_SIZE_BYTES_MAX = 32 << 20
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class Pusher:
+class DurableSender:
     """Who may be sent something, and the records that are at hand.
 
     Parameters
     ----------
     outbox : Outbox
     send : callable
-        ``send(identity, frames) -> bool``, see `DeliveryDesk`.
+        ``send(identity, frames) -> bool``, see `Dispatcher`.
     read : callable
         Has the disk read records; `on_read` is told of them.
     on_push : callable
@@ -45,7 +45,7 @@ class Pusher:
         self,
         outbox: Outbox,
         send: Callable[[bytes, list[Buffer]], bool],
-        read: Callable[[Read], None],
+        read: Callable[[ReadRecords], None],
         on_push: Callable[[str, int, int], None],
     ) -> None:
         self._outbox = outbox
@@ -114,13 +114,13 @@ class Pusher:
             return
         numbers = [number for number in wanted if number not in self._open and number not in self._reading]
         try:
-            self._ask(Read(numbers))
+            self._ask(ReadRecords(numbers))
         except StoreError:
             receiver.is_blocked = True  # for a while
             return
         self._reading.update(numbers)
 
-    def on_read(self, numbers: Sequence[int], done: Done) -> None:
+    def on_read(self, numbers: Sequence[int], done: JobResult) -> None:
         """Take records that the disk was asked for; one that is damaged is lost."""
         self._reading.difference_update(numbers)
         if done.error is not None:

@@ -1,7 +1,7 @@
 """Durable receivers between their connections, the outbox and its disk.
 
 `Outbox` decides; here its decisions are carried out: a publication's record goes to the disk (`keep`), and
-the publisher's answer waits for it; when it is durable, `Pusher` sends it.
+the publisher's answer waits for it; when it is durable, `DurableSender` sends it.
 """
 
 from __future__ import annotations
@@ -18,10 +18,16 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_entries import (
     encode_body,
     encode_shares,
 )
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import Make, OutboxStore, Read, Remove, Shrink
-from pubsub_cluster.coordinator.delivery.durable.quotas import Bounds
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
+    AddReceiver,
+    OutboxStore,
+    ReadRecords,
+    RemoveReceiver,
+    Shrink,
+)
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
-from pubsub_cluster.coordinator.delivery.durable.sender import Pusher
+from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.protocol.messages import WINDOW_DEFAULT, WINDOW_MAX, Buffer
@@ -36,19 +42,19 @@ SWEEP_S = 30.0
 SHOWN_MAX = 100
 
 
-class DurableDesk:
+class DurableService:
     """All durable receivers of a cluster.
 
     Parameters
     ----------
     store : OutboxStore
-    bounds : Bounds
+    bounds : OutboxQuotas
     on_owner : callable
         ``on_owner(owner, has_receivers)``: an owner gained a durable receiver, or lost its last one.
     on_pushed : callable
         ``on_pushed(owner, notifications, size_bytes)``: counts a push.
     send : callable
-        ``send(identity, frames) -> bool``, see `DeliveryDesk`.
+        ``send(identity, frames) -> bool``, see `Dispatcher`.
     reply : callable
         ``reply(identity, frames)``: answers a request.
     on_kept : callable
@@ -58,7 +64,7 @@ class DurableDesk:
     def __init__(
         self,
         store: OutboxStore,
-        bounds: Bounds,
+        bounds: OutboxQuotas,
         on_owner: Callable[[str, bool], None],
         on_pushed: Callable[[str, int, int], None],
         send: Callable[[bytes, list[Buffer]], bool],
@@ -77,7 +83,7 @@ class DurableDesk:
         self._forgetting: dict[int, list[tuple[bytes, str]]] = {}
         self._outstanding: dict[int, int] = {}  # bytes of records on their way to the disk
         self._outstanding_bytes = 0
-        self._pusher = Pusher(self.outbox, send, store.put, on_pushed)
+        self._pusher = DurableSender(self.outbox, send, store.put, on_pushed)
         self.work = self._pusher.work
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = 0.0
@@ -125,7 +131,7 @@ class DurableDesk:
             receiver = self.outbox.make(owner, name)
             row = StoredReceiver(receiver.number, owner, name, 0, receiver.head, 0)
             try:
-                self._store.put(Make(row))
+                self._store.put(AddReceiver(row))
             except StoreError:
                 self.outbox.forget(receiver)
                 raise
@@ -143,7 +149,7 @@ class DurableDesk:
         receiver = self.outbox.receivers.find(owner, name)
         if receiver is None or not receiver.is_open:
             return {"forgotten": False}
-        self._store.put(Remove(receiver.number))
+        self._store.put(RemoveReceiver(receiver.number))
         self._forgetting.setdefault(receiver.number, []).append((identity, request))
         return None
 
@@ -222,15 +228,15 @@ class DurableDesk:
             match done.job:
                 case StoredRecord(number):
                     self._on_record(number, done.error)
-                case Make(row):
+                case AddReceiver(row):
                     self._on_made(row, done.error)
-                case Remove(number):
+                case RemoveReceiver(number):
                     self._on_removed(number, done.error)
                 case Settled() as settled:
                     self._settling = False
                     if done.error is not None:
                         self.outbox.settle_again(settled)
-                case Read(numbers):
+                case ReadRecords(numbers):
                     self._pusher.on_read(numbers, done)
                 case Shrink():
                     self._shrinking = False

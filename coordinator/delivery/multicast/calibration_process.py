@@ -71,7 +71,7 @@ def measure_costs(messages: int = MESSAGES, repetitions: int = REPETITIONS) -> D
             for _ in range(messages):
                 pushes[1].recv_multipart()
             group_ns = _spent_ns(time.process_time_ns, lambda: _send_records(wakes[0], ring, messages))
-            wasted_ns = _spent_ns(time.thread_time_ns, lambda: _read_in_vain(wakes[1], framed, messages))
+            wasted_ns = _spent_ns(time.thread_time_ns, lambda: _read_unwanted(wakes[1], framed, messages))
             found.append((unicast_ns / messages, group_ns / messages, wasted_ns / messages))
     return DeliveryCosts(*map(min, zip(*found, strict=True)))
 
@@ -113,7 +113,7 @@ def _send_records(socket: Any, ring: BroadcastRing, messages: int) -> None:
     time.sleep(REST_S)
 
 
-def _read_in_vain(socket: Any, framed: bytes, messages: int) -> None:
+def _read_unwanted(socket: Any, framed: bytes, messages: int) -> None:
     """Wake up for as many records that tell this reader nothing."""
     mine = np.array([2 * OWNERS], np.int32)
     for _ in range(messages):

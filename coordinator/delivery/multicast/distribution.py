@@ -1,6 +1,6 @@
 """The distribution method (RIABOV section 4): by which way an event goes to those who want to hear of it.
 
-    nobody is interested                          nothing is sent; such an event is not in `Told`
+    nobody is interested                          nothing is sent; such an event is not in `NotificationBatch`
     all who have joined are interested            one record for everybody, the group `EVERYBODY`
     the event lies in the catch-all set S_0       unicast
     few of its group's members are interested     unicast
@@ -25,7 +25,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.notifications.notifications import Told
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 from pubsub_cluster.language.arrays import I4, I8
 
 Bools = npt.NDArray[np.bool_]
@@ -53,7 +53,7 @@ DEFAULT_COSTS = DeliveryCosts()
 """A measurement on a 2.3 GHz Xeon."""
 
 
-class Rule(NamedTuple):
+class MulticastRule(NamedTuple):
     """When a record to a group pays.
 
     Attributes
@@ -116,22 +116,22 @@ class Members:
         return found
 
 
-def least_interested(members: Members, rule: Rule) -> float:
+def least_interested(members: Members, rule: MulticastRule) -> float:
     """Return how many have to be interested in an event before a record can pay, to whatever group."""
     sizes = members.size[members.size > 0]
     return max(1.0, float(rule.least(sizes).min(initial=np.inf)))
 
 
-def decide(told: Told, members: Members, group: I4, rule: Rule) -> I4:
+def decide(told: NotificationBatch, members: Members, group: I4, rule: MulticastRule) -> I4:
     """Return the way of each event that anybody is told of.
 
     Parameters
     ----------
-    told : Told
+    told : NotificationBatch
     members : Members
     group : int32[e]
         The group of each of ``told.events``, by its cell; `UNICAST` where it lies in S_0.
-    rule : Rule
+    rule : MulticastRule
 
     Returns
     -------
@@ -150,8 +150,8 @@ def decide(told: Told, members: Members, group: I4, rule: Rule) -> I4:
     return way
 
 
-class Tally:
-    """What all decisions came to; what each group was sent is in `SentCounters`.
+class DecisionCounters:
+    """What all decisions came to; what each group was sent is in `DeliveryCounters`.
 
     Attributes
     ----------

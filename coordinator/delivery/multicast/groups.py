@@ -52,7 +52,7 @@ FAILURE_PAUSE_S, FAILURE_PAUSE_S_MAX = 5.0, 300.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class Situation(NamedTuple):
+class GroupingInput(NamedTuple):
     """What groups are formed of.
 
     Attributes
@@ -90,7 +90,7 @@ class _Map(NamedTuple):
     of_cell: I4
 
 
-class GroupDesk:
+class GroupManager:
     """Groups for one cluster's listeners.
 
     Parameters
@@ -140,7 +140,7 @@ class GroupDesk:
 
     # ---- forming -------------------------------------------------------------------------------
 
-    def wanted(self, situation: Situation, now_s: float) -> FormGroups | None:
+    def wanted(self, situation: GroupingInput, now_s: float) -> FormGroups | None:
         """Return a request for new groups if they are due."""
         if self._asked is not None or now_s < self._look_at_s:
             return None
@@ -174,7 +174,7 @@ class GroupDesk:
             self.group_count,
         )
 
-    def _are_due(self, names: frozenset[str], situation: Situation, now_s: float) -> bool:
+    def _are_due(self, names: frozenset[str], situation: GroupingInput, now_s: float) -> bool:
         last, is_settled = self._last, self._have_settled(names, now_s)
         has_another_count = last is not None and self.group_count != last.group_count
         if not self.group_count:

@@ -66,21 +66,21 @@ class Invitation(NamedTuple):
     token: bytes
 
 
-class _Pass(NamedTuple):
+class _JoinToken(NamedTuple):
     """A token and the numbers of the owners that it stands for."""
 
     token: bytes
     numbers: frozenset[int]
 
 
-_NO_PASS = _Pass(b"", frozenset())
+_NO_PASS = _JoinToken(b"", frozenset())
 
 
 @dataclass(slots=True)
 class _Connection:
     numbers: set[int] = field(default_factory=set)
-    invited: dict[int, _Pass] = field(default_factory=dict)  # by generation
-    joined: dict[int, _Pass] = field(default_factory=dict)
+    invited: dict[int, _JoinToken] = field(default_factory=dict)  # by generation
+    joined: dict[int, _JoinToken] = field(default_factory=dict)
 
 
 class Membership:
@@ -130,7 +130,7 @@ class Membership:
         self._count(connection.joined.get(self.current.number, _NO_PASS).numbers & {number}, -1)
         for passes in (connection.invited, connection.joined):
             for generation, (token, numbers) in passes.items():
-                passes[generation] = _Pass(token, numbers - {number})
+                passes[generation] = _JoinToken(token, numbers - {number})
         if not connection.numbers:
             del self._connections[identity]
             self._due.pop(identity, None)
@@ -210,7 +210,7 @@ class Membership:
         connection = self._connections[identity]
         token = self._life + next(self._tokens).to_bytes(8, "little")
         self._passes.pop(connection.invited.get(generation.number, _NO_PASS).token, None)
-        connection.invited[generation.number] = _Pass(token, frozenset(connection.numbers))
+        connection.invited[generation.number] = _JoinToken(token, frozenset(connection.numbers))
         self._passes[token] = identity, generation.number
         mine = np.array(sorted(connection.numbers), np.int32)
         groups = [group for group, members in generation.members.items() if np.isin(mine, members).any()]

@@ -17,9 +17,9 @@ import zmq
 
 from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
 from pubsub_cluster.coordinator.delivery.multicast.distribution import (
+    DecisionCounters,
     Members,
-    Rule,
-    Tally,
+    MulticastRule,
     decide,
     least_interested,
 )
@@ -29,8 +29,8 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
     Invitation,
     Membership,
 )
-from pubsub_cluster.coordinator.notifications.delivery_counters import SentCounters
-from pubsub_cluster.coordinator.notifications.notifications import Told
+from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.protocol.messages import Buffer, invite_frames
@@ -40,7 +40,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 Bools = npt.NDArray[np.bool_]
 
 
-class Locate(Protocol):
+class GroupLocator(Protocol):
     """Gives events to groups."""
 
     def __call__(self, events: Sequence[int]) -> I4:
@@ -53,18 +53,18 @@ class Multicast:
     Parameters
     ----------
     send : callable
-        As for `DeliveryDesk`.
+        As for `Dispatcher`.
     open_broadcast : callable
         ``open_broadcast(life)`` returns the way to groups; called once, when needed. None: there is none.
 
     Attributes
     ----------
     membership : Membership
-    rule : Rule
+    rule : MulticastRule
         When a record pays.
     costs_measured : bool
         Whether its costs are this machine's.
-    tally : Tally
+    tally : DecisionCounters
         What it has decided.
     broadcast : Broadcast or None
     """
@@ -77,12 +77,12 @@ class Multicast:
         self.broadcast: Broadcast | None = None
         self._life = os.urandom(LIFE_SIZE_BYTES)
         self.membership = Membership(self._life)
-        self.rule = Rule()
+        self.rule = MulticastRule()
         self.costs_measured = False
-        self.tally = Tally()
+        self.tally = DecisionCounters()
         self._members = Members({EVERYBODY: self.membership.members(EVERYBODY)})
         self._members_revision = self.membership.revision
-        self._least: tuple[tuple[int, Rule], float] = (-1, self.rule), 1.0
+        self._least: tuple[tuple[int, MulticastRule], float] = (-1, self.rule), 1.0
 
     def listens(self, identity: bytes, number: int, now_s: float) -> dict[str, Any] | None:
         """A connection that takes records listens for an owner; return where they are to be had, if at all.
@@ -144,26 +144,26 @@ class Multicast:
 
     def send(
         self,
-        told: Told,
+        told: NotificationBatch,
         catalogue: CatalogueReader,
         fields: dict[str, Any],
         event_json: dict[int, bytes],
-        locate: Locate | None,
-        counters: SentCounters,
+        locate: GroupLocator | None,
+        counters: DeliveryCounters,
     ) -> Bools:
         """Send what goes by records; return which notifications those are: bool[k].
 
         Parameters
         ----------
-        told : Told
+        told : NotificationBatch
         catalogue : CatalogueReader
         fields : dict
             Of the head of each record: ``publisher``, ``batch_id``.
         event_json : dict of int to bytes
             By event.
-        locate : Locate or None
+        locate : GroupLocator or None
             None: there are no groups.
-        counters : SentCounters
+        counters : DeliveryCounters
         """
         gone = np.zeros(len(told.event), np.bool_)
         if self.broadcast is None or not self.members.size[EVERYBODY]:
@@ -223,7 +223,7 @@ class Multicast:
             self.broadcast.close()
 
 
-def record_columns(told: Told, entries: I8, catalogue: CatalogueReader) -> Columns:
+def record_columns(told: NotificationBatch, entries: I8, catalogue: CatalogueReader) -> Columns:
     """Return what a record tells: some entries of one event, ascending."""
     chosen: I8 | slice
     match: I8 | slice
