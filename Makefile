@@ -27,9 +27,9 @@ LATEST_VENV := .venv-latest
 UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
-KERNEL_TESTS = $(wildcard tests/test_kernels_*.py) tests/test_engine_tables.py tests/test_builder_layout.py tests/test_delta_keyed.py tests/test_algorithms_trees.py
-MATCHER_TESTS = $(wildcard tests/test_algorithms_*.py)
-EXPERIMENT_TESTS = $(wildcard tests/test_reproductions_*.py)
+KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
+MATCHER_TESTS = tests/algorithms
+EXPERIMENT_TESTS = tests/benchmarks/reproductions
 CHECKED_CACHE := $(VENV)/kernels-boundscheck
 
 # Who wants no bytecode beside the source gets it elsewhere: without any, each process of each cluster would
@@ -73,7 +73,7 @@ MINUTES ?= 2
 
 .PHONY: fuzz
 fuzz: $(VENV)/.installed-dev
-	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python tests/scan_fuzz.py --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
+	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
 
 durable-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/durable.py --kills $(KILLS)

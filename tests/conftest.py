@@ -35,7 +35,7 @@ from pubsub_cluster import Cluster
 RUN_VARIABLE = "PUBSUB_CLUSTER_TEST_RUN"
 ALONE_VARIABLE = "PUBSUB_CLUSTER_TESTS_ALONE"
 SPARK_FIXTURE = "spark"
-MATCHER_TESTS = ("test_algorithms", "test_reproductions")
+MATCHER_TESTS = ("algorithms", "reproductions")
 ROOT = Path(__file__).parent.parent
 LEAVE_S_MAX = 30.0
 CLIENT_TIMEOUT_S = 120.0
@@ -120,7 +120,7 @@ def _group(path: Path) -> str | None:
     named = re.search(r'xdist_group\("(\w+)"\)', source)
     if named is not None:
         return named[1]
-    is_shared = 'scope="module"' in source or path.name.startswith(MATCHER_TESTS)
+    is_shared = 'scope="module"' in source or path.parent.name in MATCHER_TESTS
     return str(path) if is_shared else None
 
 

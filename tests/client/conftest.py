@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fake_cluster import FakeCluster
 
 from pubsub_cluster.client import Client, session
 from pubsub_cluster.client.transport import heartbeat as watch
+from tests.support.fake_cluster import FakeCluster
 
 
 @pytest.fixture

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_cluster import SILENT, FakeCluster
 
 from pubsub_cluster.client import AsyncClient, Client, Notification
 from pubsub_cluster.client.aio import AsyncSession
@@ -24,6 +23,7 @@ from pubsub_cluster.language.errors import (
     ReplyTimeoutError,
 )
 from pubsub_cluster.protocol.messages import Message, Op, reply_frames
+from tests.support.fake_cluster import SILENT, FakeCluster
 
 
 def live(coroutine: Coroutine[Any, Any, None]) -> None:

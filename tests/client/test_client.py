@@ -11,7 +11,6 @@ from typing import Any
 
 import numpy as np
 import pytest
-from fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 
 from pubsub_cluster.client import Client, Subscription
 from pubsub_cluster.language.errors import (
@@ -25,6 +24,7 @@ from pubsub_cluster.language.errors import (
     UnknownIdError,
 )
 from pubsub_cluster.protocol.messages import Message, Op, reply_frames
+from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 
 # -- the catalogue ---------------------------------------------------------------------------------
 

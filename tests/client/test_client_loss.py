@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_cluster import SILENT, FakeCluster, Frames
 
 from pubsub_cluster.client import AsyncClient, Client, Subscription
 from pubsub_cluster.language.errors import (
@@ -21,6 +20,7 @@ from pubsub_cluster.language.errors import (
     ReplyTimeoutError,
 )
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
+from tests.support.fake_cluster import SILENT, FakeCluster, Frames
 
 # -- time, loss, restarts --------------------------------------------------------------------------
 

@@ -6,7 +6,6 @@ import time
 from pathlib import Path
 
 import pytest
-from fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 
 from pubsub_cluster.client import Client, Pending
 from pubsub_cluster.language.errors import (
@@ -16,6 +15,7 @@ from pubsub_cluster.language.errors import (
     ReplyTimeoutError,
 )
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
+from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 
 
 def test_answers_come_as_they_come(cluster: FakeCluster, client: Client) -> None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from fake_cluster import SILENT, FakeCluster, Frames
 
 from pubsub_cluster.client import Client
 from pubsub_cluster.language.errors import ClusterError, ProtocolError, ReplyTimeoutError
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
+from tests.support.fake_cluster import SILENT, FakeCluster, Frames
 
 
 @pytest.mark.parametrize("call", ["backup", "restore", "verify"])

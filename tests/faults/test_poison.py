@@ -7,12 +7,12 @@ import signal
 from pathlib import Path
 
 import pytest
-from clusters import stopped, wait_until
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.coordinator.events.poison_batches import POISON_DIR
 from pubsub_cluster.language.errors import PoisonBatchError
 from pubsub_cluster.system.fault_points import VARIABLE
+from tests.support.clusters import stopped, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(200)]
 AT_A_TASK = "before.page.write"  # matched, and about to be answered

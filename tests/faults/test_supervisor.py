@@ -9,12 +9,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from clusters import wait_until
 
 from pubsub_cluster import Client
 from pubsub_cluster.coordinator.main import CANNOT_START
 from pubsub_cluster.coordinator.supervisor import PAUSE_S_MAX, PAUSE_S_MIN, Supervisor, pause_s
 from pubsub_cluster.language.errors import PubSubError
+from tests.support.clusters import wait_until
 
 
 def test_the_pause_grows_and_is_bounded() -> None:

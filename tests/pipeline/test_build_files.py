@@ -11,8 +11,6 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from matching_cases import raw_batch, rows_of_events
-from strategies import cases
 
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import StoreError
@@ -28,10 +26,10 @@ from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.layout_folder import map_changes, map_part
 from pubsub_cluster.workers.matching.engine import MatchEngine
+from tests.support.matching_cases import raw_batch, rows_of_events
+from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
-from layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
-
 from pubsub_cluster.pipeline.build import fragments as of_fragments  # noqa: E402
 from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, Written, map_fragment  # noqa: E402
 from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
@@ -44,6 +42,7 @@ from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
     read_sample,
     write_sample,
 )
+from tests.support.layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
 
 
 def refused_in(folder: Path, written: Sequence[Written]) -> dict[str, str]:

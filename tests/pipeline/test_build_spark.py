@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
-from test_build_files import answers
 
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.errors import CallerError, StoreError
@@ -22,6 +21,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
+from tests.pipeline.test_build_files import answers
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession

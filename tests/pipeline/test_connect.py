@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from folders import write_folder
+
+from tests.pipeline.folders import write_folder
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

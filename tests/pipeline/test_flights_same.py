@@ -9,13 +9,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from demo_flights import invented_flights
-from layout_folders import build_folder
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
+from tests.support.demo_flights import invented_flights
+from tests.support.layout_folders import build_folder
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 

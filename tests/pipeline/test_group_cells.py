@@ -6,10 +6,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from folders import write_folder
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from owned_catalogue import owned_catalogue
+
+from tests.pipeline.folders import write_folder
+from tests.support.owned_catalogue import owned_catalogue
 
 pa = pytest.importorskip("pyarrow", reason="the extra `arrow` is not installed")
 

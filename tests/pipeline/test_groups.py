@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pytest
 from click.testing import CliRunner
-from folders import write_folder
-from owned_catalogue import owned_catalogue
 
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.errors import CallerError, ClusterError, LimitError
@@ -19,6 +17,8 @@ from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.tuner.multicast.groups import GroupOptions, catalogue_interests, form_groups
+from tests.pipeline.folders import write_folder
+from tests.support.owned_catalogue import owned_catalogue
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

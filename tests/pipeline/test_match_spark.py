@@ -12,11 +12,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from folders import write_folder
 
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
+from tests.pipeline.folders import write_folder
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 

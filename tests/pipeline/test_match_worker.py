@@ -13,11 +13,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from folders import write_folder
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
-from strategies import Case, cases
-from vectors import Result, load_vectors, run_vector
 
 from pubsub_cluster.language.errors import LimitError, StoreError
 from pubsub_cluster.language.limits import Limits
@@ -37,6 +34,9 @@ from pubsub_cluster.pipeline.matching.plan import (
 from pubsub_cluster.pipeline.matching.task import Answer, FileEvents, match_slices
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.files.layout_folder import open_folder
+from tests.pipeline.folders import write_folder
+from tests.support.strategies import Case, cases
+from tests.support.vectors import Result, load_vectors, run_vector
 
 PLAIN = Answer(0, True, True)
 TYPES = {"event_id": pa.int64(), "price": pa.int64(), "symbol": pa.string()}

@@ -123,12 +123,11 @@ def test_a_stream_keeps_to_its_own_output() -> None:
 
 
 def test_functions_know_their_inputs(spark: SparkSession, tmp_path: Path) -> None:
-    from folders import write_folder
-
     from pubsub_cluster.pipeline.match import match_events, match_files
     from pubsub_cluster.pipeline.prepare.events import prepare_events
     from pubsub_cluster.pipeline.results import write_result
     from pubsub_cluster.pipeline.stream import arriving_files, match_stream
+    from tests.pipeline.folders import write_folder
 
     write_folder(tmp_path / "layout", [{"id": "one", "expr": "a = 1"}])
     events = str(tmp_path / "my out" / "outcome=match")  # looks like an earlier result

@@ -169,8 +169,6 @@ def test_commands_say_what_was_rejected_and_why(spark: SparkSession, tmp_path: P
 
 
 def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_path: Path) -> None:
-    from flight_extract import write_extract
-
     from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
     from pubsub_cluster.benchmarks.flights.dataset import flights_of_events, read_flights
     from pubsub_cluster.cli.demo.prepared import alerts_of_subscriptions
@@ -178,6 +176,7 @@ def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_p
     from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
     from pubsub_cluster.pipeline.prepare.flights import prepare_flights
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+    from tests.pipeline.flight_extract import write_extract
 
     folder = write_extract(tmp_path / "extract")
     own = read_flights(folder)

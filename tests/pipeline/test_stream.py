@@ -11,7 +11,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
-from folders import write_folder
 
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.errors import CallerError, StoreError
@@ -24,6 +23,7 @@ from pubsub_cluster.pipeline.streaming.records import (
     write_batch,
 )
 from pubsub_cluster.shm.files.layout_folder import GENERATIONS_KEPT
+from tests.pipeline.folders import write_folder
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from layout_folders import Row, build_folder
-from test_match_worker import has_json
-from vectors import NaiveAdapter, Result, load_vectors, run_vector
+
+from tests.pipeline.test_match_worker import has_json
+from tests.support.layout_folders import Row, build_folder
+from tests.support.vectors import NaiveAdapter, Result, load_vectors, run_vector
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 

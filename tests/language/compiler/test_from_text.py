@@ -1,0 +1,145 @@
+"""The fast paths for text rules give the parser's normal form, or the parser's error."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+
+import orjson
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from pubsub_cluster.language.compiler import from_text as text_compile
+from pubsub_cluster.language.compiler import vocabulary
+from pubsub_cluster.language.compiler.from_text import TextCompiler
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
+from pubsub_cluster.language.subscription import ExpressionReader, Form
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from tests.support import strategies
+
+DECLARED = (Attribute("a", DomainKind.INTEGER, unique=True), Attribute("orders", DomainKind.STRING))
+NAMES = ["a", "b", "b", "orders", "order", "`order`", "not.x", "é", "`x AND y`", "$c", "any", "ignore"]
+NUMBERS = ["1", "1.0", "-2", "007", "2.5e1", "9223372036854775807"]
+STRINGS = ['"x"', "'x'", '""', '"a = 1 AND b = 1"', r'"\"\n"', "'é,1)'", '"{}"', '"*x?"', r'"\\"']
+ODD = [
+    *("AND", "OR", "NOT", "EXISTS", "IN", "BETWEEN", "TRUE", "NULL", "inf", "-inf", "ATTRIBUTE", "CASE"),
+    *"()[],\"'`\\=<{}\0",
+    *("\u0131n", "\u0130N", "LI\u212aE", "exi\u017fts", "``", "1e999", "1.", "1x", "9223372036854775808"),
+    *("1" * 30, r'"\q"', r'"\ud800"', '"\ud800"', "IGNORE CASE", "AND ()", "UNDER", "b"),
+]
+
+
+def random_tokens(rng: random.Random, depth: int) -> list[str]:
+    if depth and rng.random() < 0.6:
+        left, right = random_tokens(rng, depth - 1), random_tokens(rng, depth - 1)
+        both = [*left, rng.choice(["AND", "AND", "OR"]), *right]
+        return rng.choice([both, both, ["(", *both, ")"], ["NOT", *left], ["NOT", "(", *both, ")"]])
+    name, negation = rng.choice(NAMES), rng.choice([[], ["NOT"]])
+    one, two = rng.choices(rng.choice([NUMBERS, STRINGS, [*NUMBERS, "TRUE", "FALSE"]]), k=2)
+    folded = ["IGNORE", "CASE"] * (rng.random() < 0.15)
+    return rng.choice(
+        [
+            [name, "=", one, *folded],
+            [name, rng.choice(["!=", "<>", "<", "<=", ">", ">="]), one],
+            [name, rng.choice(["PREFIX", "SUFFIX", "CONTAINS", "LIKE"]), rng.choice(STRINGS), *folded],
+            [name, *negation, "IN", "(", one, ",", two, ")", *folded],
+            [name, "BETWEEN", one, "AND", two],
+            rng.choice([[name, *negation, "EXISTS"], [*negation, "EXISTS", name]]),
+        ]
+    )
+
+
+def random_text(rng: random.Random) -> str:
+    """Return an expression, often with a token added, dropped or replaced, or with unusual spacing."""
+    tokens = random_tokens(rng, rng.randrange(4))
+    while rng.random() < 0.3:
+        at = rng.randrange(len(tokens) + 1)
+        tokens[at : at + rng.randrange(2)] = rng.choices(ODD, k=rng.randrange(2))
+    if rng.random() < 0.6:
+        return " ".join(tokens)
+    gaps = [" ", " ", " ", "", "\n\t", "\u00a0"]
+    return "".join(rng.choice([token, token.lower()]) + rng.choice(gaps) for token in tokens)
+
+
+def outcome(read: Callable[[], Form]) -> str:
+    """Return a form or an error as text, in which 1, 1.0 and True differ."""
+    try:
+        form = read()
+    except PubSubError as error:
+        return repr((type(error), str(error), vars(error)))
+    return repr(form.normal_form() if isinstance(form, Conjunction) else form)
+
+
+def check(reader: ExpressionReader, text: str, schema: Schema, limits: Limits) -> None:
+    expected = outcome(lambda: normalise(parse_text(text, schema, limits), schema, limits))
+    assert outcome(lambda: reader.normalised(text)) == expected, text
+    if "\ud800" not in text:
+        for _ in ("new", "cached"):
+            assert outcome(lambda: reader.form_of(orjson.dumps(text))) == expected, text
+
+
+@pytest.mark.parametrize(
+    ("schema", "limits"),
+    [
+        (EMPTY_SCHEMA, DEFAULT_LIMITS),
+        (Schema(DECLARED), DEFAULT_LIMITS),
+        (Schema(DECLARED, closed=True), DEFAULT_LIMITS),
+        (EMPTY_SCHEMA, Limits(string_size_bytes_max=3, name_size_bytes_max=5, clauses_max=1)),
+        (EMPTY_SCHEMA, Limits(nodes_per_subscription_max=4)),
+        *[(EMPTY_SCHEMA, Limits(nesting_depth_max=depth)) for depth in range(3)],
+    ],
+)
+def test_random_and_damaged_texts(schema: Schema, limits: Limits) -> None:
+    rng, reader = random.Random(repr((schema.names, limits))), ExpressionReader(schema, limits)
+    for _ in range(600):
+        check(reader, random_text(rng), schema, limits)
+
+
+@settings(max_examples=40, derandomize=True)
+@given(st.data())
+def test_texts_under_any_schema(data: st.DataObject) -> None:
+    schema = data.draw(strategies.schemas())
+    text = format_text(data.draw(strategies.expressions(schema)))
+    check(ExpressionReader(schema), text, schema, DEFAULT_LIMITS)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_conjunction"),
+    [
+        ('service = "a" AND level IN ("warn", "error") AND region NOT IN ("eu")', True),
+        ("a.b between 1 and 2.5 and (c='x AND y' and exists d)\n", True),
+        (r'`a b` LIKE "*\\x*" IGNORE CASE AND ok = TRUE', True),
+        ('ip IN_NETWORK "10.0.0.0/8" AND path MATCHES "a+"', True),
+        ("a = 1 OR b = 2 AND NOT (c < 3 OR NOT NOT EXISTS d)", False),
+        (f"a IN {tuple(range(500))}", False),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_common_rules_take_a_fast_path(text: str, is_conjunction: bool) -> None:
+    assert TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS).normal_form(text) == normalise(parse_text(text))
+    assert (ExpressionReader().conjunction(orjson.dumps(text)) is not None) is is_conjunction
+
+
+def test_a_spelling_of_one_form_is_not_valid_in_the_other() -> None:
+    reader = ExpressionReader()
+    assert reader.conjunction(b'"a = 1"') and reader.conjunction(b'{"attr":"a","op":"exists"}')
+    assert reader.conjunction(b'{"and":[{a = 1}]}') is None
+    assert reader.conjunction(orjson.dumps('"attr":"a","op":"exists"')) is None
+
+
+def test_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("SHAPES_MAX", "NAMES_MAX", "LITERALS_MAX"):
+        monkeypatch.setattr(text_compile, name, 4)
+    monkeypatch.setattr(vocabulary, "SPELLINGS_MAX", 4)
+    reader = ExpressionReader()
+    compiler = reader._text
+    for size in range(0, 400, 20):
+        check(reader, f"a{size} = 1 AND {' ' * (size // 2)}b = '{'x' * size}'", EMPTY_SCHEMA, DEFAULT_LIMITS)
+        for cache in (compiler._literals, reader._conjunctions._vocabulary.by_spelling):
+            assert len(cache) <= 4 and all(len(key) <= 256 for key in cache)
+    assert compiler._shape.cache_info().currsize == compiler._name.cache_info().currsize == 4

@@ -1,0 +1,174 @@
+"""Direct evaluation of delta rows: against the naive matcher, and its hand-over to bitmaps."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from pubsub_cluster.client.batches.encoding import payload_of
+from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.workers.delta import direct as delta_direct
+from pubsub_cluster.workers.delta import index as delta
+from pubsub_cluster.workers.delta import pairs
+from pubsub_cluster.workers.events import names
+from pubsub_cluster.workers.kernels.delta.direct import BUCKETS
+from pubsub_cluster.workers.matching.engine import MatchEngine
+from tests.support.matching_cases import Case, rows_of_events
+from tests.support.strategies import cases
+
+PROGRAMS = Limits(clauses_max=1)
+ATOMS = [
+    *(
+        f"a {op} {value}"
+        for op in ("=", "!=", "<", "<=", ">", ">=")
+        for value in (1, -1.5, 1e19, '"ab"', '""')
+    ),
+    *(f'a {op} "ab"' for op in ("PREFIX", "SUFFIX", "CONTAINS")),
+    *("a = TRUE", "a != TRUE", "a EXISTS", "a BETWEEN 1 AND 1.5", 'a IN (1, "é", FALSE)', "a NOT IN (0, 1)"),
+    *('a NOT IN ("a", "ab")', 'a LIKE "*a?"', 'a MATCHES "b$"', 'ANY ATTRIBUTE CONTAINS "é"', "b = 1"),
+]
+VALUES = [None, True, False, 0, 1, 1.25, 1.75, -1.5, -1.75, 2**63 - 1, 1e19, 2e19, "", "a", "ab", "abc", "é"]
+
+
+class Checked:
+    """An engine whose every answer is compared with the naive matcher's."""
+
+    def __init__(self, *rules: Any, schema: Any = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
+        self.case = Case([], schema, limits)
+        self.engine = MatchEngine(self.case.reader, schema, limits)
+        self.generation = 0
+        self.trees: list[Any] = []
+        self.add(*rules)
+
+    def add(self, *rules: Any) -> None:
+        trees = [parse_text(rule) if isinstance(rule, str) else rule for rule in rules]
+        self.trees += trees
+        self.case.add(trees)
+
+    def build(self) -> None:
+        self.generation = 1
+        self.engine.attach_layout(1, build_layout(self.case.reader, self.case.writer.counts(), 1, None, 1))
+
+    @property
+    def part_sizes(self) -> list[int]:
+        return [len(part.rows) for part in self.engine._generations[self.generation].delta._parts]
+
+    def match(self, *events: Any, counts: Any = None, version: int = 0, shards: int = 1) -> list[list[int]]:
+        counts, payload = counts or self.case.writer.counts(), payload_of(list(events))
+        batch = self.engine.read(payload.header, payload.buffers)
+        answers = [
+            rows_of_events(self.engine.match_batch(batch, self.generation, counts, shard, shards, version))
+            for shard in range(shards)
+        ]
+        found = [sorted(row for rows in parts for row in rows) for parts in zip(*answers, strict=True)]
+        removed, schema = self.case.writer.columns.removed_version, self.case.schema
+        live = [row for row in range(counts.rows) if not 0 < removed[row] <= version]
+        for event, rows in zip(events, found, strict=True):
+            values = flatten_event(event, schema, DEFAULT_LIMITS)
+            assert rows == [row for row in live if holds(self.trees[row], values, schema)], event
+        return found
+
+
+@settings(max_examples=60, derandomize=True)
+@given(case=cases(), limits=st.sampled_from((DEFAULT_LIMITS, PROGRAMS)))
+def test_any_rule_under_any_schema(case: Any, limits: Limits) -> None:
+    for expression in case.expressions:  # one by one, so that a rule that needs bitmaps hides no other
+        Checked(expression, schema=case.schema, limits=limits).match(*case.events)
+
+
+@pytest.mark.parametrize("limits", [DEFAULT_LIMITS, PROGRAMS], ids=["clauses", "programs"])
+def test_operators_and_their_combinations_need_no_bitmaps(limits: Limits) -> None:
+    rng = random.Random(1)
+    literals = [*ATOMS, *(f"NOT ({atom})" for atom in ATOMS)]
+    combined = ["({} OR {}) AND ({} OR {})".format(*rng.sample(literals, 4)) for _ in range(30)]
+    checked = Checked(*literals, *combined, limits=limits)
+    for value in [*VALUES, *(rng.sample(VALUES[-7:], 2) for _ in range(20))]:
+        checked.match({"a": value, "b": rng.choice([1, "é"])})
+    assert checked.part_sizes == []
+
+
+@pytest.mark.parametrize("has_layout", [False, True])
+def test_churn_across_all_matchers(has_layout: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Small budgets move rows between the matchers; some batches are bound to an earlier moment."""
+    monkeypatch.setattr(delta, "PART_MATCH_STEPS", 300)
+    monkeypatch.setattr(delta, "PART_BUILD_STEPS", 1_000)
+    rng, checked, moments, had_parts = random.Random(2), Checked("b = 1 AND a = 1"), [], set()
+    if has_layout:
+        checked.build()
+    removed = checked.case.writer.columns.removed_version
+    for version in range(1, 80):
+        checked.add(rng.choice(ATOMS) + rng.choice(["", " AND b = 1", f" OR n{version} = 1"]))
+        if version % 3 == 0 and not removed[row := rng.randint(1, version)]:
+            removed[row] = version
+        moments.append({"counts": checked.case.writer.counts(), "version": version})
+        events = [{"a": value, "b": 1, f"n{version}": 1} for value in rng.sample(VALUES, rng.choice([1, 6]))]
+        shards = 2 if version % 25 == 0 and not has_layout else 1
+        checked.match(*events, **rng.choice(moments[-3:]), shards=shards)
+        had_parts.add(bool(checked.part_sizes))
+    assert had_parts == {False, True}
+
+
+def test_a_part_is_built_only_when_batches_have_paid_for_it() -> None:
+    checked = Checked('t CONTAINS "x"', 't SUFFIX "y"')
+    events = [{"t": "xy"}] * 200
+    checked.match(*events)
+    assert checked.part_sizes == []
+    for _ in range(5):
+        checked.match(*events)
+    assert checked.part_sizes == [2]
+    checked.add('t LIKE "x?"')
+    assert checked.match(*events)[0] == checked.match(events[0])[0] == [0, 1, 2]
+    assert checked.part_sizes == [2]
+
+
+@pytest.mark.parametrize(
+    ("rule", "events"),
+    [
+        ("a < b", [{"a": 1, "b": 2}]),
+        ("a = 4", [{"a": [0, 1, 2, 3, 4]}]),
+        ("a = 1 OR b = 1 OR c = 1 OR d = 1 OR e = 1", [{"e": 1}]),
+        ('a CONTAINS "x"', [{"a": "x"}] * 5),
+        ("a = 1", [{"a": 1}] * 4),
+        ('a CONTAINS "x"', [{"a": "x"}] * 4),
+    ],
+    ids=["comparison", "values", "operands", "questions", "pairs", "pairs after answers"],
+)
+def test_what_does_not_fit_goes_to_bitmaps(rule: str, events: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(delta_direct, "SCRATCH_ITEMS", 4)
+    monkeypatch.setattr(pairs, "PAIRS_MIN", 3)
+    checked = Checked(rule, limits=PROGRAMS)
+    assert checked.match(*events) == [[0]] * len(events)
+    assert checked.part_sizes == [1]
+
+
+def test_names_that_share_a_bucket_or_get_new_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(names, "LEARNED_NAMES_MAX", 8)
+    checked = Checked("a = 1")
+    others = {f"n{number}": 1 for number in range(BUCKETS + 10)}
+    assert checked.match({"a": 0, **others}) == [[]]
+    assert checked.match({"z": 0, "a": 1, **others}) == [[0]]
+
+
+def test_too_many_matches_leave_the_engine_usable() -> None:
+    checked = Checked("a > 0", "a > 1", "a > 2", limits=Limits(matches_per_batch_max=2))
+    with pytest.raises(LimitError):
+        checked.match({"a": 3})
+    assert checked.match({"a": 2}) == [[0, 1]]
+
+
+def test_single_events_of_changing_width_reuse_buffers_safely() -> None:
+    checked = Checked(*(f"a = {value}" for value in range(600)))
+    checked.build()
+    checked.add("a = 7", "a > 598.5")
+    for width in (1, 600, 0, 8):
+        assert len(checked.match({"a": list(range(width))})[0]) == width + (width > 7) + (width > 599)
