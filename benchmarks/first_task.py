@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.matching.engine import Selection
 from pubsub_cluster.pipeline.matching.plan import FileSlice
-from pubsub_cluster.pipeline.matching.task import Answer, FileEvents, match_slices
+from pubsub_cluster.pipeline.matching.task import FileEvents, MatchOptions, match_slices
 from pubsub_cluster.shm.files.layout_folder import open_folder
 
 TIMEOUT_S = 120
@@ -42,7 +42,7 @@ def main() -> int:
     units = [(0, [FileSlice(file, 0, 0, 1, 1)])]
     numbers = iter([pa.record_batch({"id": pa.array([0])})])
     for _ in match_slices(
-        numbers, units, [selection], FileEvents(columns, "event_id"), Answer(0, False, False)
+        numbers, units, [selection], FileEvents(columns, "event_id"), MatchOptions(0, False, False)
     ):
         pass
     return 0

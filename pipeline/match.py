@@ -26,12 +26,12 @@ from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.pipeline.io.parquet_files import find_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, pack_columns
 from pubsub_cluster.pipeline.matching.engine import Selection
-from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan, deal_files
+from pubsub_cluster.pipeline.matching.plan import Plan, assign_files, choose_plan
 from pubsub_cluster.pipeline.matching.task import (
     BUNDLE_COLUMN,
     JSON_COLUMN,
-    Answer,
     FileEvents,
+    MatchOptions,
     match_batches,
     match_slices,
 )
@@ -112,7 +112,7 @@ def match_events(
         bundles = F.explode(F.array(*(F.lit(number) for number in range(len(plan.bundles)))))
         packed = packed.withColumn(BUNDLE_COLUMN, bundles)
         packed = packed.repartitionByRange(len(plan.bundles), BUNDLE_COLUMN)
-    answer = Answer(_now_us(at_us), ids, owners)
+    answer = MatchOptions(_now_us(at_us), ids, owners)
     work = partial(match_batches, selections=_selections(generation, plan), where=where, answer=answer)
     return with_inputs(packed.mapInArrow(work, _result_type(kind, answer)), [generation.folder])
 
@@ -196,9 +196,9 @@ def match_found(
     generation = _opened(layout)
     expected, id_type = _expected(schema, _attributes(generation), event_id)
     plan = choose_plan(generation, room_bytes)
-    answer = Answer(_now_us(at_us), ids, owners)
-    dealt = deal_files(sizes, _cores(session), tasks)
-    units = [(bundle, slices) for bundle in range(len(plan.bundles)) for slices in dealt]
+    answer = MatchOptions(_now_us(at_us), ids, owners)
+    assigned = assign_files(sizes, _cores(session), tasks)
+    units = [(bundle, slices) for bundle in range(len(plan.bundles)) for slices in assigned]
     work = partial(
         match_slices,
         units=units,
@@ -293,7 +293,7 @@ def _expected(
     )
 
 
-def _result_type(id_type: T.DataType, answer: Answer) -> T.StructType:
+def _result_type(id_type: T.DataType, answer: MatchOptions) -> T.StructType:
     fields = [T.StructField(ID_COLUMN, id_type), T.StructField("handle", T.LongType())]
     if answer.ids:
         fields.append(T.StructField("id", T.StringType()))

@@ -13,7 +13,7 @@ from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.row_positions import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 
-REJECTS_TOLD_MAX = 1_000
+REJECTS_REPORTED_MAX = 1_000
 REJECT_TYPE = T.StructType(
     [
         T.StructField("file", T.StringType()),
@@ -33,8 +33,8 @@ def matches(result: DataFrame) -> DataFrame:
 
 def rejects(result: DataFrame) -> DataFrame:
     """Return what could not be matched, a row per file and reason: ``file, rows, first, reason, seen``."""
-    told = result.where(~_is_match())
-    return told.select(F.from_json("reject", REJECT_TYPE).alias("told")).select("told.*")
+    reported = result.where(~_is_match())
+    return reported.select(F.from_json("reject", REJECT_TYPE).alias("told")).select("told.*")
 
 
 def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
@@ -50,7 +50,7 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     Returns
     -------
     dict
-        ``matches`` and ``rejected_rows`` (int), ``rejects`` (at most `REJECTS_TOLD_MAX` dictionaries).
+        ``matches`` and ``rejected_rows`` (int), ``rejects`` (at most `REJECTS_REPORTED_MAX` dictionaries).
 
     Raises
     ------
@@ -69,17 +69,19 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     writer = counted.withColumn("outcome", outcome).write.partitionBy("outcome").mode("overwrite")
     # Whatever the session says: a partition that this result has not is to go as well.
     writer.option("partitionOverwriteMode", "static").parquet(output)
-    told: list[dict[str, Any]] = []
+    reported: list[dict[str, Any]] = []
     if seen.get["rejects"]:
         written = result.sparkSession.read.schema(result.schema).parquet(f"{output}/outcome=reject")
         merged = rejects(written).groupBy("file", "reason")
         first = F.min(F.struct("first", "seen")).alias("one")  # of a whole file no event is the first
         rows = merged.agg(F.sum("rows").alias("rows"), first).select("file", "rows", "one.*", "reason")
-        told = [row.asDict() for row in rows.orderBy("file", "reason").limit(REJECTS_TOLD_MAX).collect()]
+        reported = [
+            row.asDict() for row in rows.orderBy("file", "reason").limit(REJECTS_REPORTED_MAX).collect()
+        ]
     return {
         "matches": seen.get["matches"],
-        "rejected_rows": sum(row["rows"] for row in told),
-        "rejects": told,
+        "rejected_rows": sum(row["rows"] for row in reported),
+        "rejects": reported,
     }
 
 

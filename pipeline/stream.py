@@ -177,8 +177,8 @@ def batch_matcher(
             sizes, event_count = arrived_files(events)
             summary = write_result(match_found(events.sparkSession, sizes, files, generation, **given), place)
         rejects = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
-        for told in rejects:
-            log.warning("micro-batch %d, rejected: %s", batch_id, told)
+        for reject in rejects:
+            log.warning("micro-batch %d, rejected: %s", batch_id, reject)
         record = record._replace(
             events=event_count,
             matches=summary["matches"],

@@ -30,17 +30,17 @@ from pubsub_cluster.tuner.model.tables import (
     part_codes,
     radices,
 )
-from pubsub_cluster.tuner.model.work import Work, prepare
-from pubsub_cluster.tuner.packing.clusters import BlobWriter, Sections, deal_clusters, pack_entries
+from pubsub_cluster.tuner.model.work import BuildInput, prepare
+from pubsub_cluster.tuner.packing.clusters import BlobWriter, Sections, pack_entries, partition_clusters
 from pubsub_cluster.tuner.packing.pack import TablePacker, residual_order, slot_entries
-from pubsub_cluster.tuner.packing.placement import clauses_by_table, deal_clauses, price_literals
+from pubsub_cluster.tuner.packing.placement import clauses_by_table, literal_costs, place_clauses
 from pubsub_cluster.tuner.planner.choice import choose_tables
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
 PARTITION_COUNT = 64
 
 
-Chooser = Callable[[Work, CostConstants | None, int | None], Configuration]
+Chooser = Callable[[BuildInput, CostConstants | None, int | None], Configuration]
 
 
 class _Indexed(NamedTuple):
@@ -131,7 +131,7 @@ def build_layout(
 
 
 def _choose(
-    work: Work,
+    work: BuildInput,
     given: Configuration | Chooser | None,
     constants: CostConstants | None,
     max_bytes: int | None,
@@ -149,7 +149,7 @@ def _choose(
 
 
 def _index(
-    work: Work,
+    work: BuildInput,
     configuration: Configuration,
     partition_count: int,
 ) -> _Indexed:
@@ -159,7 +159,7 @@ def _index(
     rows = RowTally(len(row_once))
     packer, clusters = _pack(work, configuration, tables, partition_count, row_once, rows)
     ways, blob = work.ways, packer.blob
-    partition, cost = deal_clusters(clusters, ways.slot_probability, packer.partition_cost)
+    partition, cost = partition_clusters(clusters, ways.slot_probability, packer.partition_cost)
     access_start = np.zeros(len(ways.slot_probability) + 1, np.int32)
     np.cumsum(np.bincount(clusters.key, minlength=len(ways.slot_probability)), out=access_start[1:])
 
@@ -194,7 +194,7 @@ class _Table(NamedTuple):
     radix: list[int]
 
 
-def _order_tables(configuration: Configuration, work: Work) -> list[_Table]:
+def _order_tables(configuration: Configuration, work: BuildInput) -> list[_Table]:
     """Return the tables by what they hang off: the attribute that fewest events have."""
     present = work.statistics.present
     tables = []
@@ -205,7 +205,7 @@ def _order_tables(configuration: Configuration, work: Work) -> list[_Table]:
 
 
 def _pack(
-    work: Work,
+    work: BuildInput,
     configuration: Configuration,
     tables: list[_Table],
     partition_count: int,
@@ -217,8 +217,8 @@ def _pack(
     cells = map_cells(work.spaces, predicates, configuration, work.statistics.label)
     lookup = find_lookup(predicates, ways, cells)
     codes = [table.codes for table in tables]
-    prices = price_literals(codes, predicates, lookup, ways)
-    by_table = clauses_by_table(deal_clauses(work.clauses, work.source.clause_count, prices), len(codes))
+    prices = literal_costs(codes, predicates, lookup, ways)
+    by_table = clauses_by_table(place_clauses(work.clauses, work.source.clause_count, prices), len(codes))
     del prices
 
     order = residual_order(predicates, ways)
@@ -275,7 +275,7 @@ def _starts(counts: list[int]) -> I4:
     return np.cumsum([0, *counts]).astype(np.int32)
 
 
-def _program_slots(work: Work) -> list[tuple[list[int], int]]:
+def _program_slots(work: BuildInput) -> list[tuple[list[int], int]]:
     """Return the slots of every program's access set."""
     found = []
     codes, ways = work.program_code.tolist(), work.ways

@@ -38,7 +38,7 @@ class HeldSegments:
         self._dropped = [one for one in self._dropped if one[0] > now_s]
         return over
 
-    def let_go(self, name: str) -> None:
+    def release(self, name: str) -> None:
         """Let go of a segment; one that is not held is no error."""
         if (descriptor := self._held.pop(name, None)) is not None:
             os.close(descriptor)

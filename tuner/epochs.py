@@ -16,7 +16,7 @@ from pubsub_cluster.shm.segments.owner import Owner
 from pubsub_cluster.system.fault_points import fault_point
 
 MOVED_FAMILY = "moved"
-ROOM_SHARE, ROOM_ITEMS = 4, 1 << 16
+SPARE_DIVISOR, SPARE_ITEMS = 4, 1 << 16
 """Room for numbers of what comes while the copy is made, as a part of those of what it holds, and beyond."""
 
 
@@ -101,7 +101,7 @@ def write_epoch(
 def _write_numbers(numbers: Renumbered, epoch: int, owner: Owner) -> str:
     arrays = numbers._asdict()
     known = {name: len(array) for name, array in arrays.items()}
-    lengths = {f"old_{name}": count + count // ROOM_SHARE + ROOM_ITEMS for name, count in known.items()}
+    lengths = {f"old_{name}": count + count // SPARE_DIVISOR + SPARE_ITEMS for name, count in known.items()}
     family = FamilySegment.create(MOVED_FAMILY, lengths, epoch, owner)
     family.column("known")[:] = list(known.values())
     for name, array in arrays.items():

@@ -104,7 +104,7 @@ class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
     differences: list[Difference] = []
 
 
-class Fold(msgspec.Struct, tag="fold", frozen=True):
+class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
     """Coordinator: build `generation` from this catalogue as of (counts, version).
 
     With an `epoch`, copy what is live at `version` into a new catalogue of that number first, without what
@@ -262,7 +262,7 @@ class TunerShutdown(msgspec.Struct, tag="tuner_shutdown", frozen=True):
 
 
 ToTuner: TypeAlias = (
-    TunerSetup | SchemaExtended | Sample | Tune | Fold | FormGroups | DropSegment | TunerShutdown
+    TunerSetup | SchemaExtended | Sample | Tune | BuildLayout | FormGroups | DropSegment | TunerShutdown
 )
 FromTuner: TypeAlias = (
     TunerHello

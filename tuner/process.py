@@ -43,7 +43,7 @@ from pubsub_cluster.tuner.model.constants import (
     Measurement,
 )
 from pubsub_cluster.tuner.multicast.builder import form_group_map
-from pubsub_cluster.tuner.planner.live import LiveTables, told
+from pubsub_cluster.tuner.planner.live import LiveTables, decision_record
 from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
 from pubsub_cluster.tuner.self_check import check_event
 from pubsub_cluster.tuner.statistics.frequencies import Frequencies
@@ -55,7 +55,7 @@ MEASURE_AFTER_S = 3.0  # leaves the machine to the workers while they start
 MEASURE_FROM_CLAUSES = 2_000  # fewer are as fast by the default constants, and measuring takes seconds
 MEASURED_FROM_CLAUSES = 50_000  # a larger build waits for the constants, but not for long
 MEASURE_WAIT_S_MAX = 10.0
-DECISIONS_TOLD_MAX = 32  # of one generation
+DECISIONS_REPORTED_MAX = 32  # of one generation
 log = logging.getLogger("pubsub_cluster.tuner")
 
 
@@ -79,7 +79,7 @@ class TunerLoop:
         self._measurement: Measurement | None = None
         self._constants: CostConstants | None = None
         self._delivery: Measurement | None = None  # begins when somebody is to be told by groups
-        self._delivery_told = False
+        self._delivery_reported = False
         self._random = np.random.default_rng()
         self._tune = wire.Tune(wire.Thresholds())
         self._imported: Frequencies | None = None
@@ -88,20 +88,20 @@ class TunerLoop:
 
     def run(self) -> int:
         """Serve until told to stop."""
-        self._say(wire.TunerHello(os.getpid()))
+        self._send(wire.TunerHello(os.getpid()))
         while True:
             is_idle = not self._socket.poll(int(HEARTBEAT_S * 1_000))
             self._measure()
-            self._let_go(time.monotonic())
+            self._release_segments(time.monotonic())
             if is_idle:
-                self._say(wire.TunerHeartbeat())
+                self._send(wire.TunerHeartbeat())
                 continue
-            if not self._take(wire.decode_to_tuner(self._socket.recv())):
+            if not self._handle(wire.decode_to_tuner(self._socket.recv())):
                 self._context.destroy(linger=0)
                 return 0
 
     @fault_point("tuner.message")
-    def _take(self, message: wire.ToTuner) -> bool:
+    def _handle(self, message: wire.ToTuner) -> bool:
         """Do what a message says; return False when it says to leave."""
         match message:
             case wire.TunerSetup():
@@ -111,15 +111,15 @@ class TunerLoop:
             case wire.Sample():
                 gently(functools.partial(self._sample, message))
             case wire.Tune():
-                self._take_settings(message)
-            case wire.Fold():
-                self._let_go(math.inf)  # the new generation needs the room
+                self._apply_settings(message)
+            case wire.BuildLayout():
+                self._release_segments(math.inf)  # the new generation needs the room
                 # Not in the thread that is gentle: the measurement would have its priority, and end with it.
                 self._wait_for_constants(CatalogueCounts(*message.counts).clauses)
                 if message.can_wait:
-                    gently(functools.partial(self._fold, message))
+                    gently(functools.partial(self._build, message))
                 else:
-                    self._fold(message)
+                    self._build(message)
                 gently(release_memory)
             case wire.FormGroups():
                 self._delivery = self._delivery or Measurement(DELIVERY_MEASURE_MODULE)  # not gently either
@@ -131,13 +131,13 @@ class TunerLoop:
                 return False
         return True
 
-    def _let_go(self, now_s: float) -> None:
+    def _release_segments(self, now_s: float) -> None:
         """Let go of the segments for which it is time."""
 
         def free(names: list[str]) -> None:
             for name in names:
                 self._catalogues.drop(name)
-                self._held.let_go(name)
+                self._held.release(name)
             release_memory()
 
         if over := self._held.over(now_s):
@@ -152,9 +152,9 @@ class TunerLoop:
         self._owner = Owner(setup.cluster_id, setup.owner_pid, setup.owner_start_ticks)
         self._events: PayloadSample = PayloadSample(self._schema, self._limits)
         self._live, self._live_over = LiveTables(), ""
-        self._say(wire.TunerReady())
+        self._send(wire.TunerReady())
 
-    def _take_settings(self, tune: wire.Tune) -> None:
+    def _apply_settings(self, tune: wire.Tune) -> None:
         if tune.statistics != self._tune.statistics:
             self._imported, self._import_error = None, ""
             if tune.statistics is not None:
@@ -178,7 +178,7 @@ class TunerLoop:
         except PubSubError as error:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
-        self._say(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences))
+        self._send(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences))
 
     def _check(self, payload: Payload, check: wire.Check) -> tuple[int, list[wire.Difference]]:
         header, buffers, _ = slice_payload(payload, check.event_idx, check.event_idx + 1)
@@ -189,7 +189,7 @@ class TunerLoop:
         return check_event(catalogue, event_values(raw, 0), check, self._random)
 
     @fault_point("tuner.fold")
-    def _fold(self, request: wire.Fold) -> None:
+    def _build(self, request: wire.BuildLayout) -> None:
         started_s, cpu_started_s = time.perf_counter(), time.process_time()
         made: list[str] = []  # segments of a new epoch
         try:
@@ -217,7 +217,7 @@ class TunerLoop:
                 "constants_measured": self._constants is not None,
                 "tables_chosen_anew": self._live.reason,
                 **RETIRED_KEYS,
-                "decisions": self._told(catalogue),
+                "decisions": self._decision_records(catalogue),
                 **self._known_events(),
                 "build_ms": round((built_s - started_s) * 1_000),
                 "build_cpu_ms": round((time.process_time() - cpu_started_s) * 1_000),
@@ -234,13 +234,13 @@ class TunerLoop:
                 else ClusterError("the build failed", seen=repr(error))
             )
             self._live = LiveTables()  # it may have been left half changed: the next try begins anew
-            self._say(wire.BuildFailed(request.generation, shown.to_dict()))
+            self._send(wire.BuildFailed(request.generation, shown.to_dict()))
             return
         name = segment.name
         segment.close()
         self._held.hold(name)
         built = (request.generation, name, tuple(counts), request.version, cost, summary)
-        self._say(wire.Built(*built, *made))
+        self._send(wire.Built(*built, *made))
 
     def _form_groups(self, request: wire.FormGroups) -> None:
         try:
@@ -255,9 +255,9 @@ class TunerLoop:
                 if isinstance(error, PubSubError)
                 else ClusterError("groups could not be formed", seen=repr(error))
             )
-            self._say(wire.GroupsFailed(request.number, shown.to_dict()))
+            self._send(wire.GroupsFailed(request.number, shown.to_dict()))
             return
-        self._say(wire.GroupsFormed(request.number, segment, summary))
+        self._send(wire.GroupsFormed(request.number, segment, summary))
 
     def _known_events(self) -> dict[str, Any]:
         """Return what the generation's estimates come from."""
@@ -266,7 +266,7 @@ class TunerLoop:
             return {"statistics": "sampled", "sampled_events": self._events.event_count, **error}
         return {"statistics": "imported", "sampled_events": self._imported.event_count}
 
-    def _source(self, request: wire.Fold, made: list[str]) -> tuple[CatalogueReader, CatalogueCounts]:
+    def _source(self, request: wire.BuildLayout, made: list[str]) -> tuple[CatalogueReader, CatalogueCounts]:
         """Return what the generation is built from; the names of segments of a new epoch go to `made`."""
         catalogue, counts = self._catalogues.of(request.catalogue_segment), CatalogueCounts(*request.counts)
         if self._live_over != request.catalogue_segment:
@@ -282,16 +282,16 @@ class TunerLoop:
         self._live_over = epoch.catalogue_segment
         return epoch.reader, epoch.counts
 
-    def _told(self, catalogue: CatalogueReader) -> list[dict[str, Any]]:
+    def _decision_records(self, catalogue: CatalogueReader) -> list[dict[str, Any]]:
         """Return the last decisions, as the coordinator records them."""
-        decisions = self._live.decisions[-DECISIONS_TOLD_MAX:]
-        return [told(decision, catalogue.attribute_name) for decision in decisions]
+        decisions = self._live.decisions[-DECISIONS_REPORTED_MAX:]
+        return [decision_record(decision, catalogue.attribute_name) for decision in decisions]
 
     def _measure(self) -> None:
         """Measure the machine's constants once they are of use, beside everything else, and tell them."""
-        if self._delivery is not None and not self._delivery_told and self._delivery.is_done():
-            self._delivery_told = True
-            self._say(wire.DeliveryMeasured(self._delivery.said()))
+        if self._delivery is not None and not self._delivery_reported and self._delivery.is_done():
+            self._delivery_reported = True
+            self._send(wire.DeliveryMeasured(self._delivery.values()))
         if self._constants is not None or time.monotonic() < self._measure_at_s:
             return
         if self._measurement is not None:
@@ -302,7 +302,7 @@ class TunerLoop:
 
     def _finish_measurement(self, measurement: Measurement) -> None:
         self._constants = measurement.result()
-        self._say(wire.Measured(self._constants._asdict()))
+        self._send(wire.Measured(self._constants._asdict()))
 
     def _wait_for_constants(self, clause_count: int) -> None:
         """Wait for the machine's constants, but not for long, and only for a build that is large."""
@@ -313,7 +313,7 @@ class TunerLoop:
                 self._finish_measurement(self._measurement)
 
     @fault_point("tuner.send")
-    def _say(self, message: wire.FromTuner) -> None:
+    def _send(self, message: wire.FromTuner) -> None:
         self._socket.send(wire.encode(message))
 
 

@@ -16,9 +16,9 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.tuner.messages import Check, Difference
 
-DIFFERENCES_TOLD_MAX = 8
-ROWS_AT_ONCE = 8
-REST_S, RESTS_S_MAX = 0.002, 0.1
+DIFFERENCES_REPORTED_MAX = 8
+ROWS_PER_PAUSE = 8
+PAUSE_S, PAUSES_S_MAX = 0.002, 0.1
 """After so many rows, and for one event: who needs the processor meanwhile would wait for a whole turn of it,
 though this process is behind all others, and an event is answered in less than that."""
 
@@ -52,17 +52,17 @@ def check_event(
     Returns
     -------
     tuple of (int, list of Difference)
-        How many rows were compared, and the first `DIFFERENCES_TOLD_MAX` that are not as they should be.
+        How many rows were compared, and the first `DIFFERENCES_REPORTED_MAX` that are not as they should be.
     """
     answer = set(check.rows)
     differences: list[Difference] = []
     picked = _picked(check, random)
-    rest_s = min(REST_S, RESTS_S_MAX * ROWS_AT_ONCE / max(len(picked), 1))
+    pause_s = min(PAUSE_S, PAUSES_S_MAX * ROWS_PER_PAUSE / max(len(picked), 1))
     for number, row in enumerate(picked, 1):
-        if number % ROWS_AT_ONCE == 0:
-            time.sleep(rest_s)
+        if number % ROWS_PER_PAUSE == 0:
+            time.sleep(pause_s)
         expected = is_match(catalogue, row, values, check)
-        if expected != (row in answer) and len(differences) < DIFFERENCES_TOLD_MAX:
+        if expected != (row in answer) and len(differences) < DIFFERENCES_REPORTED_MAX:
             handle = int(catalogue.columns.handle[row])
             differences.append(Difference(catalogue.subscription_id(row), handle, expected, _shown(values)))
     return len(picked), differences
@@ -71,9 +71,9 @@ def check_event(
 def _picked(check: Check, random: np.random.Generator) -> list[int]:
     if check.total_rows <= check.row_count:
         return list(range(check.total_rows))
-    told = random.permutation(np.array(check.rows, np.int64))[: check.row_count // 2]
-    others = random.integers(0, check.total_rows, check.row_count - len(told))
-    picked: list[int] = np.unique(np.concatenate([told, others])).tolist()
+    matched = random.permutation(np.array(check.rows, np.int64))[: check.row_count // 2]
+    others = random.integers(0, check.total_rows, check.row_count - len(matched))
+    picked: list[int] = np.unique(np.concatenate([matched, others])).tolist()
     return picked
 
 

@@ -96,7 +96,7 @@ class TunerState:
 
     def fold(
         self, catalogue: CatalogueWriter, version: int, now_us: int, pending: bool, now_s: float
-    ) -> wire.Fold | None:
+    ) -> wire.BuildLayout | None:
         """Return the request for a new generation if one is due; `pending`: one is still being attached.
 
         It comes with a new epoch when enough of the catalogue is dead at `version`, or over at `now_us`.
@@ -118,7 +118,7 @@ class TunerState:
         self.policy.started()
         named = self.building.generation, tuple(counts), version, catalogue.name
         # After a failure it does not wait: it may have hung for want of the processor.
-        return wire.Fold(*named, epoch, now_us, reason in CAN_WAIT and not self.failures)
+        return wire.BuildLayout(*named, epoch, now_us, reason in CAN_WAIT and not self.failures)
 
     def built(self, message: wire.Built, now_s: float) -> None:
         """A generation is complete; remember how it came about."""

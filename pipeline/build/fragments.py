@@ -40,10 +40,10 @@ FRAGMENT_KIND = "fragment"
 FRAGMENT_ROWS = 1 << 17
 FRAGMENT_SIZE_BYTES = 128 << 20
 """Of expressions and literals; a fragment is closed when it has more."""
-ROWS_AT_ONCE = 1_000
+ROWS_PER_CHUNK = 1_000
 CAPACITY_ROWS = 1 << 22
 """Untouched room costs nothing, and rows of a fragment may have many literals."""
-REFUSED_AT_ONCE = 10_000
+REJECTS_PER_FLUSH = 10_000
 
 COLUMNS = {
     "id": pa.string(),
@@ -85,7 +85,7 @@ class Fragment(NamedTuple):
     metadata: dict[str, bytes]
 
 
-class Written(NamedTuple):
+class WrittenFile(NamedTuple):
     """What a task says of a file that it has written.
 
     Attributes
@@ -141,7 +141,7 @@ class FragmentWriter:
         self._read = ExpressionReader(schema, limits)
         self._last_id: str | None = None
         self._number = 0
-        self._refused = _Refused(folder / f"{self._name}.parquet")
+        self._refused = _RejectWriter(folder / f"{self._name}.parquet")
         self._begin()
 
     def _begin(self) -> None:
@@ -151,16 +151,16 @@ class FragmentWriter:
         self._metadata: dict[str, bytes] = {}
         self._handles: list[int] = []
 
-    def add(self, batch: pa.RecordBatch) -> Iterator[Written]:
+    def add(self, batch: pa.RecordBatch) -> Iterator[WrittenFile]:
         """Take rows in the order of their ids, with the columns `COLUMNS`; yield what is complete."""
-        for first in range(0, batch.num_rows, ROWS_AT_ONCE):
-            self._add(batch.slice(first, ROWS_AT_ONCE))
+        for first in range(0, batch.num_rows, ROWS_PER_CHUNK):
+            self._add(batch.slice(first, ROWS_PER_CHUNK))
             counts = self._writer.counts()
             size_bytes = self._expression_bytes + 4 * counts.literals + counts.heap
             if counts.rows >= self._fragment_rows or size_bytes >= FRAGMENT_SIZE_BYTES:
                 yield self._write()
 
-    def finish(self) -> Iterator[Written]:
+    def finish(self) -> Iterator[WrittenFile]:
         """Yield what is left."""
         if self._writer.counts().rows:
             yield self._write()
@@ -171,15 +171,15 @@ class FragmentWriter:
     def _add(self, batch: pa.RecordBatch) -> None:
         rows: list[tuple[Any, ...]] = []
         for given in zip(*(_values(batch.column(name)) for name in COLUMNS), strict=True):
-            *said, file, known_error, known_code = given
+            *fields, file, known_error, known_code = given
             if known_code is not None:
-                self._refused.add((*said, file), known_error, known_code)
+                self._refused.add((*fields, file), known_error, known_code)
                 continue
             try:
-                rows.append(self._judged(*said))
+                rows.append(self._validate_row(*fields))
             except Exception as error:  # one bad row, or a defect of ours, must not take the others with it
                 code = error.code if isinstance(error, PubSubError) else "defect"
-                self._refused.add((*said, file), str(error) or repr(error), code)
+                self._refused.add((*fields, file), str(error) or repr(error), code)
         if not rows:
             return
         names, owners, forms, valid_from, valid_until, expressions, metadata, handles = zip(
@@ -193,7 +193,7 @@ class FragmentWriter:
         self._handles += handles
         self._metadata |= {name: one for name, one in zip(names, metadata, strict=True) if one is not None}
 
-    def _judged(
+    def _validate_row(
         self,
         name: str | None,
         owner: str | None,
@@ -224,7 +224,7 @@ class FragmentWriter:
         self._last_id = name
         return name, owner, form, valid_from, valid_until, expression, kept, handle
 
-    def _write(self) -> Written:
+    def _write(self) -> WrittenFile:
         counts = self._writer.counts()
         packed = pack_catalogue(CatalogueReader.of(self._writer).columns, counts, 0)
         file = f"{self._name}-{self._number}.packed"
@@ -243,10 +243,10 @@ class FragmentWriter:
         self._begin()
         size_bytes = sum(column.nbytes for column in packed.columns.values())
         next_handle = int(handles.max(initial=0)) + 1
-        return Written(file, "fragment", counts.rows, {}, size_bytes, next_handle)
+        return WrittenFile(file, "fragment", counts.rows, {}, size_bytes, next_handle)
 
 
-class _Refused:
+class _RejectWriter:
     """What is put aside, as a Parquet file; none where nothing is."""
 
     def __init__(self, path: Path) -> None:
@@ -258,10 +258,10 @@ class _Refused:
     def add(self, given: tuple[Any, ...], error: str, code: str) -> None:
         self._codes[code] = self._codes.get(code, 0) + 1
         self._rows.append((*given, error, code))
-        if len(self._rows) >= REFUSED_AT_ONCE:
-            self._put()
+        if len(self._rows) >= REJECTS_PER_FLUSH:
+            self._flush()
 
-    def _put(self) -> None:
+    def _flush(self) -> None:
         columns = zip(*(map(_printable, row) for row in self._rows), strict=True)
         arrays = [pa.array(column, kind) for column, kind in zip(columns, REFUSED_SCHEMA.types, strict=True)]
         if self._writer is None:
@@ -269,13 +269,13 @@ class _Refused:
         self._writer.write_batch(pa.RecordBatch.from_arrays(arrays, schema=REFUSED_SCHEMA))
         self._rows = []
 
-    def finish(self) -> Written | None:
+    def finish(self) -> WrittenFile | None:
         if self._rows:
-            self._put()
+            self._flush()
         if self._writer is None:
             return None
         self._writer.close()
-        return Written(self._path.name, "refused", sum(self._codes.values()), self._codes)
+        return WrittenFile(self._path.name, "refused", sum(self._codes.values()), self._codes)
 
 
 def _printable(value: Any) -> Any:

@@ -33,9 +33,9 @@ from pubsub_cluster.language.errors import CallerError, PubSubError, StoreError,
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, Written
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, WrittenFile
 from pubsub_cluster.pipeline.build.parts import (
-    Placed,
+    PlacedFragment,
     make_changes,
     make_part,
     pick_events,
@@ -66,10 +66,10 @@ LAYOUT_GROWTH = 2.5
 """A part with its layout takes about so many times the bytes of its fragments."""
 PART_SHARE_OF_MEMORY = 0.25
 """Of a host: those who build it hold a part, its layout and its fragments at the same time."""
-TOLD = "partition long, number long, said string"
-_TOLD_NAMES, _TOLD_TYPES = ["partition", "number", "said"], [pa.int64(), pa.int64(), pa.string()]
+REPORT_SCHEMA = "partition long, number long, report string"
+_REPORT_NAMES, _REPORT_TYPES = ["partition", "number", "report"], [pa.int64(), pa.int64(), pa.string()]
 
-Told = list[dict[str, Any]]
+TaskReports = list[dict[str, Any]]
 
 
 def build(
@@ -146,12 +146,14 @@ def build(
         tell("building layouts")
         tasks = _tasks(placed, version, samples, schema, constants, max_bytes)
         tasks["statistics"] = None if statistics is None else str(statistics.absolute())
-        told = _carry_out(spark, work, tasks)
+        reported = _run_tasks(spark, work, tasks)
         tell("publishing")
         handles = [one.next_handle for one in fragments] if has_handles else [version + 1]
         facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
         facts["refused"] = _keep_refused(work, folder, written)
-        made = _made(work, LayoutGeneration(folder, generation, schema, (), facts), told, len(placed))
+        made = _finish_generation(
+            work, LayoutGeneration(folder, generation, schema, (), facts), reported, len(placed)
+        )
         shutil.rmtree(work)
         publish_generation(root.absolute(), made)
     except BaseException:
@@ -160,9 +162,11 @@ def build(
     return made
 
 
-def _made(work: Path, begun: LayoutGeneration, told: Told, part_count: int) -> LayoutGeneration:
+def _finish_generation(
+    work: Path, begun: LayoutGeneration, reported: TaskReports, part_count: int
+) -> LayoutGeneration:
     """Give the files of the second stage their names; return the generation with them."""
-    of_parts, of_changes = told[:part_count], told[part_count:]
+    of_parts, of_changes = reported[:part_count], reported[part_count:]
     facts = {
         "build": uuid.uuid4().hex,
         "parts_by": "ranges of ids",
@@ -209,7 +213,7 @@ def _rows(subscriptions: DataFrame) -> DataFrame:
 
 def _fragments(
     rows: DataFrame, work: Path, schema: Schema, limits: Limits, has_handles: bool, slices: int
-) -> list[Written]:
+) -> list[WrittenFile]:
     """Have executors judge and pack the rows; return what they wrote, in the order of ids."""
     schema_json, folder = schema.to_json(), str(work)
 
@@ -218,17 +222,17 @@ def _fragments(
 
         def written() -> Iterator[dict[str, Any]]:
             for batch in batches:
-                yield from map(Written._asdict, writer.add(batch))
-            yield from map(Written._asdict, writer.finish())
+                yield from map(WrittenFile._asdict, writer.add(batch))
+            yield from map(WrittenFile._asdict, writer.finish())
 
-        yield from _told(written())
+        yield from _report_rows(written())
 
     # By everything: which of two rows with one id comes first must not depend on who reads them.
     by_id = rows.repartitionByRange(slices, "id").sortWithinPartitions(*COLUMNS)
-    return [Written(**told) for told in _collected(by_id.mapInArrow(write, TOLD))]
+    return [WrittenFile(**reported) for reported in _collect_reports(by_id.mapInArrow(write, REPORT_SCHEMA))]
 
 
-def _sampled(events: DataFrame, work: Path) -> Told:
+def _sampled(events: DataFrame, work: Path) -> TaskReports:
     folder = str(work)
 
     def sample(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -239,19 +243,19 @@ def _sampled(events: DataFrame, work: Path) -> Told:
                 write_sample(Path(folder) / name, picked)
                 yield {"file": name}
 
-        yield from _told(written())
+        yield from _report_rows(written())
 
-    return _collected(events.drop(EVENT_ID).mapInArrow(sample, TOLD))
+    return _collect_reports(events.drop(EVENT_ID).mapInArrow(sample, REPORT_SCHEMA))
 
 
-def _part_count(fragments: Sequence[Written], part_bytes: int | None) -> int:
+def _part_count(fragments: Sequence[WrittenFile], part_bytes: int | None) -> int:
     bound = part_bytes or int(PART_SHARE_OF_MEMORY * psutil.virtual_memory().total)
     needed = LAYOUT_GROWTH * sum(fragment.size_bytes for fragment in fragments)
     return max(1, -int(-needed // bound))
 
 
 def _tasks(
-    placed: Sequence[Sequence[Placed]],
+    placed: Sequence[Sequence[PlacedFragment]],
     version: int,
     samples: list[str],
     schema: Schema,
@@ -270,21 +274,21 @@ def _tasks(
     }
 
 
-def _carry_out(spark: SparkSession, work: Path, tasks: dict[str, Any]) -> Told:
+def _run_tasks(spark: SparkSession, work: Path, tasks: dict[str, Any]) -> TaskReports:
     """Have executors build parts and write changes; return what they say, in the order of the tasks."""
     (work / TASKS_FILE).write_bytes(msgspec.json.encode(tasks))
     folder = str(work)
 
-    def carry_out(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    def run_batches(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         for batch in batches:
             for number in batch.column(0).to_pylist():
-                yield from _told(iter([carry_out_task(Path(folder), number)]), number)
+                yield from _report_rows(iter([run_task(Path(folder), number)]), number)
 
     count = len(tasks["parts"]) + len(tasks["changes"])
-    return _collected(spark.range(0, count, 1, count).mapInArrow(carry_out, TOLD))
+    return _collect_reports(spark.range(0, count, 1, count).mapInArrow(run_batches, REPORT_SCHEMA))
 
 
-def carry_out_task(work: Path, number: int) -> dict[str, Any]:
+def run_task(work: Path, number: int) -> dict[str, Any]:
     """Do what the file of tasks says under a number; return what is to be told of it.
 
     What is written has a name of its own until the driver has heard of it: of a task that Spark runs twice,
@@ -294,7 +298,7 @@ def carry_out_task(work: Path, number: int) -> dict[str, Any]:
     path = work / f"{uuid.uuid4().hex}.packed"
     part_count = len(tasks["parts"])
     if number >= part_count:
-        placed = Placed(*tasks["changes"][number - part_count])
+        placed = PlacedFragment(*tasks["changes"][number - part_count])
         return {"facts": make_changes(work, placed, path)._asdict()}
     sample: EventSample | Frequencies | None
     if tasks["statistics"] is not None:
@@ -303,7 +307,7 @@ def carry_out_task(work: Path, number: int) -> dict[str, Any]:
         sample = read_sample([work / name for name in tasks["samples"]], Schema.from_json(tasks["schema"]))
     facts, summary = make_part(
         work,
-        [Placed(*one) for one in tasks["parts"][number]],
+        [PlacedFragment(*one) for one in tasks["parts"][number]],
         path,
         tasks["version"],
         sample,
@@ -314,14 +318,14 @@ def carry_out_task(work: Path, number: int) -> dict[str, Any]:
     return {"facts": facts._asdict(), "summary": summary, "sampled_events": sampled_events}
 
 
-def _told(said: Iterator[dict[str, Any]], number: int | None = None) -> Iterator[pa.RecordBatch]:
-    """Give what a task says as rows of `TOLD`; an error of ours is told like everything else, once."""
+def _report_rows(reports: Iterator[dict[str, Any]], number: int | None = None) -> Iterator[pa.RecordBatch]:
+    """Yield a task's reports as `REPORT_SCHEMA` rows; a `PubSubError` or `OSError` becomes the last row."""
     partition = _partition() if number is None else 0
     place_of = itertools.count() if number is None else itertools.repeat(number)
     while True:
         is_over = False
         try:
-            one = next(said, None)
+            one = next(reports, None)
         except PubSubError as error:
             one, is_over = {"error": error.to_dict()}, True
         except OSError as error:
@@ -334,8 +338,8 @@ def _told(said: Iterator[dict[str, Any]], number: int | None = None) -> Iterator
         if one is None:
             return
         columns = [[partition], [next(place_of)], [orjson.dumps(one).decode()]]
-        arrays = [pa.array(column, kind) for column, kind in zip(columns, _TOLD_TYPES, strict=True)]
-        yield pa.RecordBatch.from_arrays(arrays, names=_TOLD_NAMES)
+        arrays = [pa.array(column, kind) for column, kind in zip(columns, _REPORT_TYPES, strict=True)]
+        yield pa.RecordBatch.from_arrays(arrays, names=_REPORT_NAMES)
         if is_over:
             return
 
@@ -345,10 +349,10 @@ def _partition() -> int:
     return 0 if context is None else context.partitionId()
 
 
-def _collected(said: DataFrame) -> Told:
+def _collect_reports(reports: DataFrame) -> TaskReports:
     """Return what tasks say, a few rows each, in order; raise the first error among it."""
     try:
-        rows = sorted((row["partition"], row["number"], row["said"]) for row in said.collect())
+        rows = sorted((row["partition"], row["number"], row["report"]) for row in reports.collect())
     except (PySparkException, Py4JError) as error:
         bad = bad_file(error)
         if bad is not None:
@@ -359,23 +363,23 @@ def _collected(said: DataFrame) -> Told:
             "Spark could not read the input, or could not carry a task out", seen=str(error)[:ERROR_SHOWN_MAX]
         ) from error
     found = [orjson.loads(text) for _, _, text in rows]
-    for told in found:
-        if "error" in told:
-            raise error_from_dict(told["error"])
+    for reported in found:
+        if "error" in reported:
+            raise error_from_dict(reported["error"])
     return found
 
 
-def _put_in_place(work: Path, folder: Path, kind: str, told: Told) -> list[dict[str, Any]]:
+def _put_in_place(work: Path, folder: Path, kind: str, reported: TaskReports) -> list[dict[str, Any]]:
     """Give the files that tasks wrote their names; return their facts."""
     found = []
-    for number, one in enumerate(told):
+    for number, one in enumerate(reported):
         name = f"{kind}-{number:05d}.packed"
         put_in_place(work / one["facts"]["file"], folder / name)
         found.append({**one["facts"], "file": name})
     return found
 
 
-def _keep_refused(work: Path, folder: Path, written: Iterable[Written]) -> dict[str, int]:
+def _keep_refused(work: Path, folder: Path, written: Iterable[WrittenFile]) -> dict[str, int]:
     """Keep what was put aside; return how many rows there are by code."""
     codes: dict[str, int] = {}
     for number, one in enumerate(one for one in written if one.kind == REFUSED_DIR):

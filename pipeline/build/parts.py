@@ -17,7 +17,13 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.pipeline.build.fragments import Fragment, Written, changes_of, handles_of, map_fragment
+from pubsub_cluster.pipeline.build.fragments import (
+    Fragment,
+    WrittenFile,
+    changes_of,
+    handles_of,
+    map_fragment,
+)
 from pubsub_cluster.protocol.batch import decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_columns
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
@@ -40,7 +46,7 @@ FIRST_GENERATION = 1
 """What a layout in a folder calls itself: a cluster that starts from it has no other before."""
 
 
-class Placed(NamedTuple):
+class PlacedFragment(NamedTuple):
     """A fragment in its place.
 
     Attributes
@@ -54,22 +60,22 @@ class Placed(NamedTuple):
     first: int
 
 
-def place(fragments: Sequence[Written], part_count: int) -> list[list[Placed]]:
+def place(fragments: Sequence[WrittenFile], part_count: int) -> list[list[PlacedFragment]]:
     """Deal fragments, in the order of ids, to parts of about the same size; no part is empty.
 
     Parameters
     ----------
-    fragments : sequence of Written
+    fragments : sequence of WrittenFile
     part_count : int
         The most parts.
     """
     total = sum(fragment.size_bytes for fragment in fragments) or 1
-    parts: dict[int, list[Placed]] = {}
+    parts: dict[int, list[PlacedFragment]] = {}
     rows = size_bytes = 0
     for fragment in fragments:
         middle = size_bytes + fragment.size_bytes / 2
         part = min(int(part_count * middle / total), part_count - 1)
-        parts.setdefault(part, []).append(Placed(fragment.file, rows))
+        parts.setdefault(part, []).append(PlacedFragment(fragment.file, rows))
         rows += fragment.rows
         size_bytes += fragment.size_bytes
     return [parts[number] for number in sorted(parts)] or [[]]
@@ -87,7 +93,7 @@ def merge(fragments: Iterable[tuple[Fragment, int]]) -> PackedCatalogue:
 
 def make_part(
     work: Path,
-    placed: Sequence[Placed],
+    placed: Sequence[PlacedFragment],
     path: Path,
     version: int,
     sample: EventStatistics | None = None,
@@ -100,7 +106,7 @@ def make_part(
     ----------
     work : Path
         Where the fragments are.
-    placed : sequence of Placed
+    placed : sequence of PlacedFragment
     path : Path
         Of the part.
     version : int
@@ -143,7 +149,7 @@ def make_part(
     return write_part(path, packed, layout), summary
 
 
-def make_changes(work: Path, placed: Placed, path: Path) -> ChangesInfo:
+def make_changes(work: Path, placed: PlacedFragment, path: Path) -> ChangesInfo:
     """Write the changes that make a fragment's subscriptions; raises `StoreError`."""
     fragment = map_fragment(work / placed.file)
     handles = handles_of(fragment, placed.first + 1)

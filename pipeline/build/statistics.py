@@ -26,9 +26,9 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.parquet_files import find_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, Packed, pack_columns, unpack_columns
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, ColumnPacking, pack_columns, unpack_columns
 from pubsub_cluster.pipeline.matching.events import column_payload
-from pubsub_cluster.pipeline.matching.plan import FileSlice, deal_files
+from pubsub_cluster.pipeline.matching.plan import FileSlice, assign_files
 from pubsub_cluster.pipeline.matching.slices import read_slice
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.protocol.batch import check_payload, decode_payload
@@ -49,7 +49,7 @@ PARTS_MERGED = 16
 """Parts that one task, or the driver, merges at a time."""
 
 TOP_VALUES = 5
-SOURCES_TOLD_MAX = 100
+SOURCES_LISTED_MAX = 100
 _LIMITS = Limits(events_per_batch_max=EVENTS_PER_BATCH, batch_size_bytes_max=1 << 40)
 _PART = T.StructType(
     [T.StructField("frequencies", T.BinaryType()), T.StructField("rejects", T.ArrayType(T.StringType()))]
@@ -102,10 +102,10 @@ def count_files(
     found = files.schema()
     expected = {name: found.field(name).type for name in found.names if name != event_id}
     cores = int(session.conf.get("spark.sql.shuffle.partitions", "2") or 2)
-    dealt = deal_files(files.sizes, cores, tasks)
-    work = partial(count_slices, tasks=dealt, expected=expected, schema=schema)
-    numbers = session.range(0, len(dealt), 1, len(dealt))
-    return _merged(numbers.mapInArrow(work, _PART), len(dealt))
+    assigned = assign_files(files.sizes, cores, tasks)
+    work = partial(count_slices, tasks=assigned, expected=expected, schema=schema)
+    numbers = session.range(0, len(assigned), 1, len(assigned))
+    return _merged(numbers.mapInArrow(work, _PART), len(assigned))
 
 
 def count_events(
@@ -125,7 +125,7 @@ def count_slices(
     schema: Schema,
 ) -> Iterator[pa.RecordBatch]:
     """Count slices of files; the work of a task of `count_files`."""
-    part = _Part(schema)
+    part = _TaskCounter(schema)
     for batch in numbers:
         for number in batch.column(0).to_pylist():
             for one in tasks[number]:
@@ -138,19 +138,19 @@ def count_slices(
 
 
 def count_batches(
-    batches: Iterator[pa.RecordBatch], where: Packed, schema: Schema
+    batches: Iterator[pa.RecordBatch], where: ColumnPacking, schema: Schema
 ) -> Iterator[pa.RecordBatch]:
     """Count batches of packed columns (`pipeline.matching.columns`); the work of a task of `count_events`."""
     context = TaskContext.get()
     source = f"partition {context.partitionId() if context else 0}"
-    part, first_row = _Part(schema), 0
-    for batch in _gathered(batches):
+    part, first_row = _TaskCounter(schema), 0
+    for batch in _rebatch(batches):
         part.add(unpack_columns(batch, where), batch.num_rows, source, first_row)
         first_row += batch.num_rows
     yield part.row()
 
 
-def _gathered(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+def _rebatch(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
     """Give the same rows in batches of a good size: Spark's are of 10,000 rows, or whatever was asked for."""
     held: list[pa.RecordBatch] = []
     for batch in itertools.chain(batches, [None]):
@@ -162,7 +162,7 @@ def _gathered(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
             held.append(batch)
 
 
-class _Part:
+class _TaskCounter:
     """What one task has counted so far."""
 
     def __init__(self, schema: Schema) -> None:
@@ -212,7 +212,7 @@ def _merged(parts: DataFrame, part_count: int | None) -> Statistics:
         parts = parts.mapInArrow(merge_parts, _PART)
     frequencies, rejects = _merged_rows(row.asDict() for row in parts.collect())
     return Statistics(
-        frequencies, sorted(rejects.told(), key=lambda told: (str(told["file"]), told["reason"]))
+        frequencies, sorted(rejects.records(), key=lambda record: (str(record["file"]), record["reason"]))
     )
 
 
@@ -238,7 +238,7 @@ def write_statistics(folder: Path, found: Statistics, schema: Schema, sources: S
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / STATISTICS_FILE
     about = {
-        "sources": list(sources)[:SOURCES_TOLD_MAX],
+        "sources": list(sources)[:SOURCES_LISTED_MAX],
         "source_count": len(sources),
         "made_us": time.time_ns() // 1_000,
     }

@@ -51,7 +51,7 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
     found: DataFrame | None = None
     for path in map(absolute, paths):
         try:
-            rows = _lines(spark, path) if is_of_lines(path) else _table(spark, path)
+            rows = _lines(spark, path) if is_line_file(path) else _table(spark, path)
             _ = rows.schema  # with Spark Connect nothing is looked at before it is asked for
         except (PySparkException, Py4JError) as error:
             bad = bad_file(error)
@@ -72,13 +72,13 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
 
 def _remedy(path: str, has_bad_file: bool) -> str:
     """Return what to do about a path that cannot be read; one of an unknown ending was taken for Parquet."""
-    if not is_of_lines(path) and PurePath(path).suffix not in ("", ".parquet"):
+    if not is_line_file(path) and PurePath(path).suffix not in ("", ".parquet"):
         lines, compressed = (", ".join(endings) for endings in (LINE_ENDINGS, COMPRESSED_ENDINGS))
         return f"Files of lines end in {lines} (and maybe {compressed}); all others are read as Parquet."
     return LEAVE_OUT if has_bad_file else ""
 
 
-def is_of_lines(path: str) -> bool:
+def is_line_file(path: str) -> bool:
     """Say whether a file has a subscription a line, by its name."""
     for ending in COMPRESSED_ENDINGS:
         path = path.removesuffix(ending)

@@ -21,11 +21,11 @@ from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
 from pubsub_cluster.tuner.multicast.grid import Grid
 from pubsub_cluster.tuner.multicast.groups import CellTotals, Interests, cell_totals, pack_bits
 from pubsub_cluster.tuner.multicast.interest import owner_cells, rectangle_cells
-from pubsub_cluster.tuner.multicast.owner_shares import Slice
+from pubsub_cluster.tuner.multicast.owner_shares import OwnerPartition
 
 REFUSED = -2
 """The cell of events that were refused; `tuner.multicast.grid.OUTSIDE` is that of those outside the grid."""
-EVERYBODY = -1
+OWNER_TOTAL = -1
 """The cell of which `total_batches` tells how many owners there are."""
 OWNERS_PER_BATCH = 4_096
 BLOCK_CELLS = 64
@@ -90,7 +90,7 @@ def interest_batches(
             part, share = divmod(number, layout.share_count)
             mapped = map_part(paths[part])
             reader, counts = mapped.catalogue, mapped.catalogue.capacity
-            for block in owner_cells(reader, counts, grid, share=Slice(share, layout.share_count)):
+            for block in owner_cells(reader, counts, grid, share=OwnerPartition(share, layout.share_count)):
                 yield _owner_batch([reader.owner_name(owner) for owner in block.owner.tolist()], block.cells)
 
 
@@ -149,7 +149,7 @@ def total_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.
     cell = np.flatnonzero(size)
     low, high = signature[cell].view(np.int64).T
     columns = [
-        np.append(cell, EVERYBODY),
+        np.append(cell, OWNER_TOTAL),
         np.append(size[cell], count),
         np.append(low, 0),
         np.append(high, 0),
@@ -161,7 +161,7 @@ def totals_of(table: pa.Table, grid: Grid) -> tuple[CellTotals, int]:
     """Return the totals by cell, and the number of owners, of rows added up by cell."""
     cell, size, low, high = (table.column(name).to_numpy() for name in CELL_TOTALS.names)
     found = CellTotals(np.zeros(grid.cell_count, np.int64), np.zeros((grid.cell_count, 2), np.uint64))
-    is_cell = cell != EVERYBODY
+    is_cell = cell != OWNER_TOTAL
     found.size[cell[is_cell]] = size[is_cell]
     found.signature[cell[is_cell]] = np.stack((low, high), axis=1)[is_cell].view(np.uint64)
     return found, int(size[~is_cell].sum())

@@ -22,7 +22,7 @@ from pyspark.sql import DataFrame, SparkSession
 
 from pubsub_cluster.language.errors import CallerError, ClusterError
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.groups.job import GroupsFound
+from pubsub_cluster.pipeline.groups.job import GroupingResult
 from pubsub_cluster.pipeline.io.parquet_files import FILE_ERRORS, find_files, open_file
 from pubsub_cluster.pipeline.matching.slices import lacking_columns
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
@@ -94,12 +94,12 @@ def open_events(
     return session.read.parquet(*good), rejected
 
 
-def write_groups(found: GroupsFound, output: Path, facts: dict[str, Any]) -> dict[str, Any]:
+def write_groups(found: GroupingResult, output: Path, facts: dict[str, Any]) -> dict[str, Any]:
     """Write groups and their members; an earlier result is replaced. Return what ``groups.json`` says.
 
     Parameters
     ----------
-    found : GroupsFound
+    found : GroupingResult
     output : Path
         A folder; made if it is not there.
     facts : dict

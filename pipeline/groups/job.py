@@ -45,13 +45,13 @@ from pubsub_cluster.pipeline.groups.cells import (
 )
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, open_folder
-from pubsub_cluster.tuner.multicast.clustering import Formed, form, group_members
+from pubsub_cluster.tuner.multicast.clustering import CellGrouping, form, group_members
 from pubsub_cluster.tuner.multicast.grid import CELLS_PER_ATTRIBUTE_DEFAULT, Grid, Spacing, grid_of_sample
 from pubsub_cluster.tuner.multicast.groups import (
     CellTotals,
     GroupOptions,
     Groups,
-    Kept,
+    KeptCells,
     check_options,
     describe_groups,
     keep_cells,
@@ -64,10 +64,10 @@ DRIVER_BYTES_MAX = 1 << 30
 """The kept cells' members at the driver: 6,000 cells of 1.4 million owners."""
 
 OWNER_CELLS_TYPE = "owner string, cells binary"
-Tell = Callable[[str], None]
+ProgressCallback = Callable[[str], None]
 
 
-def _say_nothing(_: str) -> None:
+def _ignore_progress(_: str) -> None:
     pass
 
 
@@ -89,7 +89,7 @@ class CellWeights(NamedTuple):
     refused: int
 
 
-class GroupsFound(NamedTuple):
+class GroupingResult(NamedTuple):
     """Groups of a catalogue's owners.
 
     Attributes
@@ -223,8 +223,8 @@ def find_groups(
     spacing: Spacing = "quantile",
     tasks: int | None = None,
     driver_bytes_max: int = DRIVER_BYTES_MAX,
-    tell: Tell = _say_nothing,
-) -> GroupsFound:
+    tell: ProgressCallback = _ignore_progress,
+) -> GroupingResult:
     """Form groups of the owners of a built catalogue.
 
     Parameters
@@ -272,8 +272,8 @@ def group_owners(
     options: GroupOptions = GroupOptions(),  # noqa: B008
     *,
     driver_bytes_max: int = DRIVER_BYTES_MAX,
-    tell: Tell = _say_nothing,
-) -> GroupsFound:
+    tell: ProgressCallback = _ignore_progress,
+) -> GroupingResult:
     """Form groups of owners by their interests.
 
     Parameters
@@ -311,7 +311,7 @@ def group_owners(
             raise
     groups = describe_groups(grid, kept, formed, sizes, max(weights.event_count, 1))
     members = of_kept.mapInArrow(partial(member_batches, group=formed.group), "group int, owner string")
-    return GroupsFound(groups, members, owner_count, weights, of_kept)
+    return GroupingResult(groups, members, owner_count, weights, of_kept)
 
 
 @contextmanager
@@ -335,8 +335,8 @@ def _totals(interests: DataFrame, grid: Grid) -> tuple[CellTotals, int]:
 
 
 def _form(
-    of_kept: DataFrame, kept: Kept, options: GroupOptions, owner_count: int, driver_bytes_max: int
-) -> tuple[Formed, I8]:
+    of_kept: DataFrame, kept: KeptCells, options: GroupOptions, owner_count: int, driver_bytes_max: int
+) -> tuple[CellGrouping, I8]:
     """Return the groups of kept cells, and how many members each has."""
     size_bytes = owner_count * len(kept.cell) // 8
     if size_bytes > driver_bytes_max:

@@ -61,7 +61,7 @@ class LineReader:
         self._mapping = mapping or {}
         self._id_name = id_name
         self._plain = EventReader(limits=limits)
-        self._judge = EventReader(schema, limits)
+        self._validator = EventReader(schema, limits)
 
     def read(self, line: bytes) -> tuple[dict[str, Any], list[Problem]]:
         """Return the values of one line by attribute, and what is wrong with it."""
@@ -94,7 +94,7 @@ class LineReader:
                 refuse_several(attribute.name, len(values))
             raise EventError(f"attribute {attribute.name!r} has several values, and a table has one")
         value = values[0]
-        canonical = self._judge.canonical(attribute, value)
+        canonical = self._validator.canonical(attribute, value)
         if attribute.domain in (DomainKind.INTEGER, DomainKind.TIMESTAMP):
             return canonical
         if attribute.domain is DomainKind.FLOAT:

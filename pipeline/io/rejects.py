@@ -10,7 +10,7 @@ from typing import Any
 from pubsub_cluster.language.errors import PubSubError
 
 REASONS_MAX = 1_000
-"""Reasons with values of their own, of one task; further ones are told together."""
+"""Reasons with values of their own, of one task; further ones are record together."""
 
 
 class Rejects:
@@ -33,17 +33,17 @@ class Rejects:
             self.add(file, error.condition, 1, names[at], error.seen)
 
     def add_lines(self, lines: Iterable[str]) -> None:
-        """Count what other tasks have told."""
+        """Count what other tasks have record."""
         for line in lines:
-            told = json.loads(line)
-            self.add(told["file"], told["reason"], told["rows"], told["first"], told["seen"])
+            record = json.loads(line)
+            self.add(record["file"], record["reason"], record["rows"], record["first"], record["seen"])
 
     def lines(self) -> list[str]:
-        """Return what is told, as JSON: ``file, rows, first, reason, seen``."""
-        return [json.dumps(told) for told in self.told()]
+        """Return what is record, as JSON: ``file, rows, first, reason, seen``."""
+        return [json.dumps(record) for record in self.records()]
 
-    def told(self) -> list[dict[str, Any]]:
-        """Return what is told, by file and reason."""
+    def records(self) -> list[dict[str, Any]]:
+        """Return what is record, by file and reason."""
         return [
             {"file": file, "rows": rows, "first": first, "reason": reason, "seen": seen}
             for ((file, reason), rows), (first, seen) in zip(

@@ -20,7 +20,7 @@ ID_COLUMN = "event_id"
 _OWN = "_own"
 
 
-class Packed(NamedTuple):
+class ColumnPacking(NamedTuple):
     """Which attribute lies where.
 
     Attributes
@@ -35,7 +35,9 @@ class Packed(NamedTuple):
     single: tuple[str, ...]
 
 
-def pack_columns(events: DataFrame, attributes: Collection[str], id_column: str) -> tuple[DataFrame, Packed]:
+def pack_columns(
+    events: DataFrame, attributes: Collection[str], id_column: str
+) -> tuple[DataFrame, ColumnPacking]:
     """Return the events with their id and attributes of one type as one array.
 
     Parameters
@@ -49,7 +51,7 @@ def pack_columns(events: DataFrame, attributes: Collection[str], id_column: str)
     -------
     packed : DataFrame
         ``event_id``, one column per type, and single ones.
-    where : Packed
+    where : ColumnPacking
     """
     groups: dict[str, list[tuple[str, Column]]] = {}
     single: list[str] = []
@@ -65,14 +67,14 @@ def pack_columns(events: DataFrame, attributes: Collection[str], id_column: str)
     chosen += [F.array(*(column for _, column in group)).alias(name) for name, group in groups.items()]
     chosen += [_column(name).alias(f"{_OWN}{number}") for number, name in enumerate(single)]
     arrays = {name: tuple(attribute for attribute, _ in group) for name, group in groups.items()}
-    return events.select(*chosen), Packed(arrays, tuple(single))
+    return events.select(*chosen), ColumnPacking(arrays, tuple(single))
 
 
-def unpack_columns(batch: pa.RecordBatch, packed: Packed) -> dict[str, Any]:
+def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, Any]:
     """Return a column per attribute: masked NumPy arrays, or Arrow arrays of texts."""
     found: dict[str, Any] = {}
     for name, attributes in packed.arrays.items():
-        found |= _taken_apart(batch.column(name), attributes)
+        found |= _split_lists(batch.column(name), attributes)
     for number, attribute in enumerate(packed.single):
         found[attribute] = batch.column(f"{_OWN}{number}")
     return found
@@ -102,7 +104,7 @@ def _placed(field: T.StructField) -> tuple[str, Column] | None:
     return None
 
 
-def _taken_apart(lists: pa.ListArray, attributes: tuple[str, ...]) -> Mapping[str, Any]:
+def _split_lists(lists: pa.ListArray, attributes: tuple[str, ...]) -> Mapping[str, Any]:
     values, width = lists.flatten(), len(attributes)
     if pa.types.is_string(values.type) or pa.types.is_large_string(values.type):
         at = np.arange(len(lists)) * width

@@ -53,7 +53,7 @@ class Selection(NamedTuple):
     parts: tuple[int, ...]
 
 
-class Found(NamedTuple):
+class BatchMatches(NamedTuple):
     """Matches of some events.
 
     Attributes
@@ -98,7 +98,7 @@ class PartsEngine:
         self.parts = [_Part(map_part(paths[idx]), self.schema) for idx in part_idx]
         self.attributes = frozenset().union(*(part.attributes for part in self.parts))
 
-    def match(self, events: Payload, at_us: int) -> Found:
+    def match(self, events: Payload, at_us: int) -> BatchMatches:
         """Match events.
 
         Parameters
@@ -115,13 +115,13 @@ class PartsEngine:
             return pieces[0]
         if not pieces:
             none4 = np.zeros(0, np.int32)
-            return Found(np.zeros(0, np.int64), none4, none4, np.zeros(0, np.int64), {})
+            return BatchMatches(np.zeros(0, np.int64), none4, none4, np.zeros(0, np.int64), {})
         event, part_of, row, handle = (np.concatenate([piece[at] for piece in pieces]) for at in range(4))
         order = np.lexsort((handle, event))
         refused = {at: error for piece in pieces for at, error in piece.refused.items()}
-        return Found(event[order], part_of[order], row[order], handle[order], refused)
+        return BatchMatches(event[order], part_of[order], row[order], handle[order], refused)
 
-    def texts(self, found: Found, label: str) -> Any:
+    def texts(self, found: BatchMatches, label: str) -> Any:
         """Return the ids (`label` is "id") or owners ("owner") of matches, as an Arrow array of text."""
         pieces = [
             part.texts(found.row[found.part == number], label) for number, part in enumerate(self.parts)
@@ -166,7 +166,7 @@ class _Part:
         buffers = pa.py_buffer(offsets.tobytes()), pa.py_buffer(text)
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
-    def match(self, events: Payload, first: int, at_us: int, number: int) -> list[Found]:
+    def match(self, events: Payload, first: int, at_us: int, number: int) -> list[BatchMatches]:
         """Match events, the first of which is `first`; several pieces where they match too much for one."""
         count = events.header["event_count"]
         batch = self.engine.read(events.header, events.buffers, self.counts)
@@ -186,7 +186,9 @@ class _Part:
         rows = rows.copy()  # the engine's own memory
         handle = self.catalogue.columns.handle[rows].astype(np.int64)
         part_of = np.full(len(rows), number, np.int32)
-        return [Found(event, part_of, rows, handle, {first + at: error for at, error in refused.items()})]
+        return [
+            BatchMatches(event, part_of, rows, handle, {first + at: error for at, error in refused.items()})
+        ]
 
 
 @functools.lru_cache(maxsize=ENGINES_KEPT)

@@ -112,7 +112,7 @@ class FileSlice(NamedTuple):
         return self.start <= (2 * first + count) * self.size // (2 * total) < self.stop
 
 
-def deal_files(sizes: dict[str, int], cores: int, tasks: int | None = None) -> list[list[FileSlice]]:
+def assign_files(sizes: dict[str, int], cores: int, tasks: int | None = None) -> list[list[FileSlice]]:
     """Deal files to tasks, each the same share of all bytes, whatever the files' sizes.
 
     Parameters
@@ -137,19 +137,19 @@ def deal_files(sizes: dict[str, int], cores: int, tasks: int | None = None) -> l
         rounds = -(-total // (cores * TASK_BYTES_MAX))
         tasks = min(rounds * cores, -(-total // TASK_BYTES_MIN))
     ends = [(task + 1) * total // tasks for task in range(tasks)]
-    dealt: list[list[FileSlice]] = [[] for _ in ends]
+    assigned: list[list[FileSlice]] = [[] for _ in ends]
     task = before = 0
     for file_idx, (path, size) in enumerate(files):
         start = 0
         while start < size:
             stop = min(ends[task] - before, size)
             if start < stop:
-                dealt[task].append(FileSlice(path, file_idx, start, stop, size))
+                assigned[task].append(FileSlice(path, file_idx, start, stop, size))
                 start = stop
             if start < size:
                 task += 1
         before += size
-    return [mine for mine in dealt if mine]
+    return [mine for mine in assigned if mine]
 
 
 def _mib(size_bytes: int) -> str:

@@ -10,10 +10,10 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, Packed, unpack_columns
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, ColumnPacking, unpack_columns
 from pubsub_cluster.pipeline.matching.engine import (
     EVENTS_PER_CALL_MAX,
-    Found,
+    BatchMatches,
     PartsEngine,
     Selection,
     engine_of,
@@ -35,7 +35,7 @@ P = ParamSpec("P")
 BUNDLE_COLUMN, JSON_COLUMN = "_bundle", "_json"
 
 
-class Answer(NamedTuple):
+class MatchOptions(NamedTuple):
     """What is asked for.
 
     Attributes
@@ -62,7 +62,7 @@ class FileEvents(NamedTuple):
     event_id: str | None
 
 
-def _together(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
+def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
     """Put small results together: every batch costs Spark a turn."""
 
     @functools.wraps(work)
@@ -82,12 +82,12 @@ def _together(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterat
     return combined
 
 
-@_together
+@_coalesce
 def match_batches(
     batches: Iterator[pa.RecordBatch],
     selections: Sequence[Selection],
-    where: Packed | None,
-    answer: Answer,
+    where: ColumnPacking | None,
+    answer: MatchOptions,
 ) -> Iterator[pa.RecordBatch]:
     """Match batches of packed columns (`pipeline.matching.columns`) or, where `where` is None, of JSON
     documents.
@@ -101,16 +101,16 @@ def match_batches(
             engine = engine_of(selections[bundle])
             names = mine.column(ID_COLUMN)
             yield from _match_all(engine, _events_of(mine, where), names, answer, rejects)
-    yield from _told(rejects, id_type, answer)
+    yield from _reject_rows(rejects, id_type, answer)
 
 
-@_together
+@_coalesce
 def match_slices(
     numbers: Iterator[pa.RecordBatch],
     units: Sequence[tuple[int, list[FileSlice]]],
     selections: Sequence[Selection],
     events: FileEvents,
-    answer: Answer,
+    answer: MatchOptions,
 ) -> Iterator[pa.RecordBatch]:
     """Match slices of files; the work of a task of `match_files`."""
     rejects = Rejects()
@@ -122,7 +122,7 @@ def match_slices(
             for one in slices:
                 for first_row, table in read_slice(one, events.columns, rejects):
                     yield from _match_table(engine, table, one, first_row, events, answer, rejects)
-    yield from _told(rejects, id_type, answer)
+    yield from _reject_rows(rejects, id_type, answer)
 
 
 def _match_table(
@@ -131,7 +131,7 @@ def _match_table(
     one: FileSlice,
     first_row: int,
     events: FileEvents,
-    answer: Answer,
+    answer: MatchOptions,
     rejects: Rejects,
 ) -> Iterator[pa.RecordBatch]:
     for batch in table.combine_chunks().to_batches(max_chunksize=EVENTS_ENCODED_MAX):
@@ -153,7 +153,7 @@ def _match_all(
     engine: PartsEngine,
     events: Payload,
     names: pa.Array,
-    answer: Answer,
+    answer: MatchOptions,
     rejects: Rejects,
     file: str | None = None,
 ) -> Iterator[pa.RecordBatch]:
@@ -164,7 +164,9 @@ def _match_all(
         yield result_batch(engine, found, mine, answer)
 
 
-def result_batch(engine: PartsEngine, found: Found, names: pa.Array, answer: Answer) -> pa.RecordBatch:
+def result_batch(
+    engine: PartsEngine, found: BatchMatches, names: pa.Array, answer: MatchOptions
+) -> pa.RecordBatch:
     """Return matches as a batch of the result's columns."""
     columns = [names.take(pa.array(found.event)), pa.array(found.handle)]
     labels = [ID_COLUMN, "handle"]
@@ -176,13 +178,13 @@ def result_batch(engine: PartsEngine, found: Found, names: pa.Array, answer: Ans
     return pa.RecordBatch.from_arrays(columns, [*labels, "reject"])
 
 
-def _events_of(batch: pa.RecordBatch, where: Packed | None) -> Payload:
+def _events_of(batch: pa.RecordBatch, where: ColumnPacking | None) -> Payload:
     if where is None:
         return json_payload(batch.column(JSON_COLUMN))
     return column_payload(unpack_columns(batch, where), batch.num_rows)
 
 
-def _told(rejects: Rejects, id_type: pa.DataType, answer: Answer) -> Iterator[pa.RecordBatch]:
+def _reject_rows(rejects: Rejects, id_type: pa.DataType, answer: MatchOptions) -> Iterator[pa.RecordBatch]:
     lines = rejects.lines()
     if not lines:
         return

@@ -24,16 +24,16 @@ from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 
 NUMBER_TEXT = r"\A *[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)? *\z"
 POINT_ZERO = r"([0-9])[.]0*( *)\z"
-INSTANT_TEXT = (
+TIMESTAMP_TEXT = (
     r"\A[0-9]{4}-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])[Tt ]([01][0-9]|2[0-3]):[0-5][0-9]:([0-5][0-9]|60)"
     r"([.][0-9]+)?([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])\z"
 )
-NO_NUMBER = "is a number beyond those of a double"
+OUT_OF_RANGE = "is a number beyond those of a double"
 _TWO_63 = 2.0**63
 _LISTED = (DomainKind.ENUMERATED, DomainKind.HIERARCHICAL)
 
 
-class Checked(NamedTuple):
+class CheckedColumn(NamedTuple):
     """A raw column under a declaration.
 
     Attributes
@@ -54,7 +54,7 @@ def checked(
     attribute: Attribute,
     limits: Limits = DEFAULT_LIMITS,
     parse_text: bool = False,
-) -> Checked | None:
+) -> CheckedColumn | None:
     """Return a raw column as values of an attribute; None where the domain takes no value of that type.
 
     Parameters
@@ -68,19 +68,19 @@ def checked(
     parse_text : bool
         Read numbers and booleans from text.
     """
-    said = _Said(attribute, limits)
+    messages = _ErrorMessages(attribute, limits)
     domain = attribute.domain
     if isinstance(kind, T.NullType):
-        return Checked(F.lit(None).cast("string"), F.lit(None).cast("string"))
+        return CheckedColumn(F.lit(None).cast("string"), F.lit(None).cast("string"))
     if isinstance(kind, T.StringType):
-        return _of_text(raw, domain, said, limits, parse_text)
+        return _of_text(raw, domain, messages, limits, parse_text)
     if isinstance(kind, T.BooleanType):
-        return Checked(raw, said.outside) if domain is DomainKind.BOOLEAN else None
+        return CheckedColumn(raw, messages.outside) if domain is DomainKind.BOOLEAN else None
     whole = _whole(raw, kind)
     if whole is not None:
-        return _of_whole(whole, domain, said)
+        return _of_whole(whole, domain, messages)
     if isinstance(kind, T.FloatType | T.DoubleType | T.DecimalType):
-        return _of_double(raw.cast("double"), kind, domain, said)
+        return _of_double(raw.cast("double"), kind, domain, messages)
     return None
 
 
@@ -94,7 +94,7 @@ def types_of(domain: DomainKind) -> str:
     }.get(domain, "string")
 
 
-class _Said:
+class _ErrorMessages:
     """What the language says of bad values of an attribute."""
 
     def __init__(self, attribute: Attribute, limits: Limits) -> None:
@@ -155,20 +155,22 @@ def _whole(raw: Column, kind: T.DataType) -> Column | None:
     return None
 
 
-def _of_whole(whole: Column, domain: DomainKind, said: _Said) -> Checked | None:
+def _of_whole(whole: Column, domain: DomainKind, messages: _ErrorMessages) -> CheckedColumn | None:
     if domain is DomainKind.TIMESTAMP:
-        return Checked(F.timestamp_micros(whole), said.outside)
+        return CheckedColumn(F.timestamp_micros(whole), messages.outside)
     if domain in (DomainKind.INTEGER, DomainKind.FLOAT):
-        return Checked(whole, said.outside)  # a long stays one: a double would not hold all of them
+        return CheckedColumn(whole, messages.outside)  # a long stays one: a double would not hold all of them
     return None
 
 
-def _of_double(number: Column, kind: T.DataType, domain: DomainKind, said: _Said) -> Checked | None:
-    reason = F.when(F.isnan(number), said.not_a_number).otherwise(said.outside)
+def _of_double(
+    number: Column, kind: T.DataType, domain: DomainKind, messages: _ErrorMessages
+) -> CheckedColumn | None:
+    reason = F.when(F.isnan(number), messages.not_a_number).otherwise(messages.outside)
     if domain is DomainKind.FLOAT:
-        return Checked(F.when(~F.isnan(number), number), reason)
+        return CheckedColumn(F.when(~F.isnan(number), number), reason)
     if domain is DomainKind.INTEGER and not isinstance(kind, T.DecimalType):
-        return Checked(_whole_of_double(number), reason)
+        return CheckedColumn(_whole_of_double(number), reason)
     return None
 
 
@@ -179,44 +181,44 @@ def _whole_of_double(number: Column) -> Column:
 
 
 def _of_text(
-    raw: Column, domain: DomainKind, said: _Said, limits: Limits, parse_text: bool
-) -> Checked | None:
+    raw: Column, domain: DomainKind, messages: _ErrorMessages, limits: Limits, parse_text: bool
+) -> CheckedColumn | None:
     size_max = F.lit(limits.string_size_bytes_max)
     reason = (
-        F.when(~F.is_valid_utf8(raw), said.no_unicode)
-        .when(F.octet_length(raw) > size_max, said.too_long)
-        .otherwise(said.outside)
+        F.when(~F.is_valid_utf8(raw), messages.no_unicode)
+        .when(F.octet_length(raw) > size_max, messages.too_long)
+        .otherwise(messages.outside)
     )
     if domain is DomainKind.STRING:
-        return Checked(F.when(F.is_valid_utf8(raw) & (F.octet_length(raw) <= size_max), raw), reason)
+        return CheckedColumn(F.when(F.is_valid_utf8(raw) & (F.octet_length(raw) <= size_max), raw), reason)
     if domain in _LISTED:
-        return Checked(F.when(raw.isin(*said.texts), raw), reason)
+        return CheckedColumn(F.when(raw.isin(*messages.texts), raw), reason)
     if domain is DomainKind.TIMESTAMP:
         if parse_text:
-            micros = F.coalesce(raw.try_cast("long"), _instant_us(raw))
-            return Checked(F.timestamp_micros(micros), reason)
-        return Checked(F.timestamp_micros(_instant_us(raw)), reason)
-    return _parsed(raw, domain, said, reason) if parse_text else None
+            micros = F.coalesce(raw.try_cast("long"), _timestamp_us(raw))
+            return CheckedColumn(F.timestamp_micros(micros), reason)
+        return CheckedColumn(F.timestamp_micros(_timestamp_us(raw)), reason)
+    return _parsed(raw, domain, messages, reason) if parse_text else None
 
 
-def _parsed(text: Column, domain: DomainKind, said: _Said, reason: Column) -> Checked:
+def _parsed(text: Column, domain: DomainKind, messages: _ErrorMessages, reason: Column) -> CheckedColumn:
     """Read numbers and booleans from text, with blanks around them or without."""
     if domain is DomainKind.BOOLEAN:
         word = F.lower(F.trim(text))
-        return Checked(F.when(word.isin("true", "false"), word == F.lit("true")), reason)
+        return CheckedColumn(F.when(word.isin("true", "false"), word == F.lit("true")), reason)
     if domain is DomainKind.INTEGER:
         # Others write whole numbers as 2.0, where some of the column are missing.
         without_point = F.regexp_replace(text, POINT_ZERO, "$1").try_cast("long")
-        return Checked(F.coalesce(text.try_cast("long"), without_point), reason)
+        return CheckedColumn(F.coalesce(text.try_cast("long"), without_point), reason)
     number = F.when(text.rlike(NUMBER_TEXT), text.try_cast("double"))
     infinite = F.lit(float("inf"))
-    return Checked(
+    return CheckedColumn(
         F.when(F.abs(number) < infinite, number),
-        F.when(number.isNull(), reason).otherwise(said.own(NO_NUMBER)),
+        F.when(number.isNull(), reason).otherwise(messages.own(OUT_OF_RANGE)),
     )
 
 
-def _instant_us(text: Column) -> Column:
+def _timestamp_us(text: Column) -> Column:
     """Return RFC 3339 texts as microseconds since the epoch, as `language.timestamps.timestamp_us` does.
 
     The pattern fixes where everything stands, so that parts are cut out by position. Days are counted by
@@ -245,4 +247,4 @@ def _instant_us(text: Column) -> Column:
     digits = F.regexp_extract(text, r"[.]([0-9]{1,6})", 1)
     micros = F.when(digits == "", F.lit(0)).otherwise(F.rpad(digits, 6, "0").try_cast("long"))
     instant = ((days * 1440 + utc_minutes) * 60 + second) * 1_000_000 + micros
-    return F.when(text.rlike(INSTANT_TEXT), F.when(is_right, instant.cast("long")))
+    return F.when(text.rlike(TIMESTAMP_TEXT), F.when(is_right, instant.cast("long")))

@@ -70,10 +70,10 @@ class PreparedEvents(NamedTuple):
     without_column: list[str]
 
 
-class _Made(NamedTuple):
+class _ValidatedInput(NamedTuple):
     """A job on its way: rows judged, the files that they come from, and columns that have no counterpart."""
 
-    judged: DataFrame
+    validated: DataFrame
     source: DataFrame
     unused: tuple[list[str], list[str]]
 
@@ -130,23 +130,23 @@ def prepare_events(
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     mode = "overwrite" if overwrite else "error"
 
-    def run(good: list[str]) -> tuple[_Made, dict[str, int]]:
+    def run(good: list[str]) -> tuple[_ValidatedInput, dict[str, int]]:
         nonlocal mode
         on_stage("reading files" if mode != "again" else "reading files again, without a bad one")
-        made = _made(spark, good, form, schema, renamed, options, limits)
-        counts = _Counts(made.judged)
+        made = _read_and_validate(spark, good, form, schema, renamed, options, limits)
+        counts = _Counts(made.validated)
         how, mode = ("overwrite" if mode == "again" else mode), "again"
         write_parquet(good_events(counts.frame), events, how)
         return made, counts.get()
 
     (made, counts), bad = without_bad_files(files, run)
     on_stage("writing rejects")
-    told = rejects_of_files(spark, bad)
+    reject_rows = rejects_of_files(spark, bad)
     if counts["rejected"]:
-        found = rejected_values(made.judged)
+        found = rejected_values(made.validated)
         found = numbered(found, made.source) if BLOCK in found.columns else found
-        told = told.unionByName(found.select(told.columns))
-    write_parquet(told, rejects, "overwrite")
+        reject_rows = reject_rows.unionByName(found.select(reject_rows.columns))
+    write_parquet(reject_rows, rejects, "overwrite")
     reasons = (
         spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count"), "reason").collect()
     )
@@ -156,7 +156,7 @@ def prepare_events(
     )  # fmt: skip
 
 
-def _made(
+def _read_and_validate(
     spark: SparkSession,
     files: list[str],
     form: str,
@@ -164,26 +164,26 @@ def _made(
     renamed: dict[str, str],
     options: Mapping[str, str] | None,
     limits: Limits,
-) -> _Made:
+) -> _ValidatedInput:
     if form == "ndjson":
         source = read_lines(spark, files)
         id_name = EVENT_ID if EVENT_ID in renamed.values() else None
         spark_schema = LineReader(schema, limits, renamed, id_name).spark_schema
-        judged = source.mapInArrow(reader_of_lines(schema, limits, renamed, id_name), spark_schema)
-        return _Made(judged, source, ([], []))
+        validated = source.mapInArrow(reader_of_lines(schema, limits, renamed, id_name), spark_schema)
+        return _ValidatedInput(validated, source, ([], []))
     source = read_tables(spark, files, form, options)
     mapped = source.transform(map_columns(renamed))
-    judged = mapped.transform(validate(schema, limits, parse_text=form == "csv"))
-    return _Made(judged, source, left_out(mapped, schema))
+    validated = mapped.transform(validate(schema, limits, parse_text=form == "csv"))
+    return _ValidatedInput(validated, source, left_out(mapped, schema))
 
 
 class _Counts:
     """Counts what goes through a table on its way to a file."""
 
-    def __init__(self, judged: DataFrame) -> None:
+    def __init__(self, validated: DataFrame) -> None:
         self._observed = Observation()
         rows, rejected = F.count(F.lit(1)).alias("rows"), F.count_if(REJECTED).alias("rejected")
-        self.frame = judged.observe(self._observed, rows, rejected)
+        self.frame = validated.observe(self._observed, rows, rejected)
 
     def get(self) -> dict[str, int]:
         """Return the counts; once the table has been written."""

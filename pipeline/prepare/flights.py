@@ -105,18 +105,18 @@ def prepare_flights(
         names = sorted({name for _, name, _, _ in JOINS})
         tables = {name: read_tables(spark, [str(folder / f"{name}.csv")], "csv", options) for name in names}
         named = joined_flights(source, tables).withColumn(EVENT_ID, F.col(INDEX))
-        judged = named.transform(validate(schema, parse_text=True))
+        validated = named.transform(validate(schema, parse_text=True))
         seen = Observation()
         rejected = F.count_if(REJECTED).alias("rejected")
-        counted = judged.observe(seen, F.count(F.lit(1)).alias("rows"), rejected)
+        counted = validated.observe(seen, F.count(F.lit(1)).alias("rows"), rejected)
         on_stage("joining and judging flights")
         write_parquet(good_events(counted), events, "overwrite" if overwrite else "error")
         counts = seen.get
         on_stage("writing rejects")
-        told = rejects_of_files(spark, ())
+        reject_rows = rejects_of_files(spark, ())
         if counts["rejected"]:
-            told = told.unionByName(numbered(rejected_values(judged), source))
-        write_parquet(told, rejects, "overwrite")
+            reject_rows = reject_rows.unionByName(numbered(rejected_values(validated), source))
+        write_parquet(reject_rows, rejects, "overwrite")
     reasons = spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count")).collect()
     return PreparedEvents(
         events, rejects, 1 + len(names), counts["rows"], counts["rows"] - counts["rejected"],

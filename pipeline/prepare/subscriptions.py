@@ -62,7 +62,7 @@ _SPARK = ", ".join(f"{name} {_SPARK_TYPES[kind]}" for name, kind in [*PLACES, *P
 REJECTS = ("file", "row", "line", "error", "code")
 
 # File, number, what is shown of it when it is refused, and what reads it.
-_Given: TypeAlias = tuple[str | None, int | None, Any, Callable[[], dict[str, Any] | None]]
+_InputRow: TypeAlias = tuple[str | None, int | None, Any, Callable[[], dict[str, Any] | None]]
 
 
 class PreparedSubscriptions(NamedTuple):
@@ -173,7 +173,7 @@ class SubscriptionPreparer:
             item.setdefault("owner", self._owner)
         return item
 
-    def _table(self, given: Iterable[_Given]) -> pa.RecordBatch:
+    def _table(self, given: Iterable[_InputRow]) -> pa.RecordBatch:
         found: list[dict[str, Any]] = []
         for file, number, text, read in given:
             row: dict[str, Any] = {FILE: file, ROW: number}
@@ -200,7 +200,7 @@ def preparer(
     return prepare
 
 
-def without_repeats(prepared: DataFrame, replace: bool = False) -> DataFrame:
+def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
     """Refuse all but one of the subscriptions that have one id: the first, or with `replace` the last."""
     error = DuplicateIdError(
         f"a {'later' if replace else 'former'} line has this id", remedy="Only one of them stays."
@@ -212,9 +212,9 @@ def without_repeats(prepared: DataFrame, replace: bool = False) -> DataFrame:
     is_repeat = F.col("id").isNotNull() & (F.col("_nth") > 1)
 
     line = F.left("expr", F.lit(LINE_SHOWN_MAX))
-    told = {"error": F.lit(str(error)), "code": F.lit(error.code), "line": line}
+    outcome = {"error": F.lit(str(error)), "code": F.lit(error.code), "line": line}
     columns = [
-        F.when(is_repeat, told.get(name, F.lit(None))).otherwise(F.col(name)).alias(name)
+        F.when(is_repeat, outcome.get(name, F.lit(None))).otherwise(F.col(name)).alias(name)
         for name in prepared.columns
         if name not in (FILE, ROW)
     ]
@@ -289,30 +289,30 @@ def prepare_subscriptions(
         nonlocal mode
         on_stage("judging subscriptions")
         # Judged once and then written to two places.
-        judged = read_subscriptions(spark, good, form).mapInArrow(work, _SPARK)
-        told = without_repeats(judged, replace).persist()
+        validated = read_subscriptions(spark, good, form).mapInArrow(work, _SPARK)
+        outcome = reject_duplicates(validated, replace).persist()
         seen = Observation()
         rejected = F.count_if(F.col("error").isNotNull()).alias("rejected")
-        standing = told.observe(seen, F.count(F.lit(1)).alias("read"), rejected).filter("error is null")
+        accepted = outcome.observe(seen, F.count(F.lit(1)).alias("read"), rejected).filter("error is null")
         how, mode = mode, "overwrite"
         try:
-            write_parquet(standing.select([name for name, _ in PREPARED]), subscriptions, how)
+            write_parquet(accepted.select([name for name, _ in PREPARED]), subscriptions, how)
         except Exception:
-            told.unpersist()
+            outcome.unpersist()
             raise
-        return told, {name: int(count) for name, count in seen.get.items()}
+        return outcome, {name: int(count) for name, count in seen.get.items()}
 
-    (told, counts), bad = without_bad_files(files, run)
+    (outcome, counts), bad = without_bad_files(files, run)
     on_stage("writing rejects")
     unreadable = rejects_of_files(spark, bad).select(
         "file", "row", F.lit(None).cast("string").alias("line"),
         F.concat_ws(": ", "reason", "value").alias("error"), F.lit("unreadable").alias("code"),
     )  # fmt: skip
-    refused = told.filter("error is not null").select(
+    refused = outcome.filter("error is not null").select(
         F.col(FILE).alias("file"), F.col(ROW).alias("row"), "line", "error", "code"
     )
     write_parquet(refused.unionByName(unreadable), rejects, "overwrite")
-    told.unpersist()
+    outcome.unpersist()
     codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
         subscriptions, rejects, len(files) - len(bad), counts["read"], counts["read"] - counts["rejected"],

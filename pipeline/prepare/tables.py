@@ -24,7 +24,7 @@ from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.schema.declarations import nearest
-from pubsub_cluster.pipeline.prepare.domains import Checked, checked, types_of
+from pubsub_cluster.pipeline.prepare.domains import CheckedColumn, checked, types_of
 
 FILE, ROW, BLOCK, INDEX = "_file", "_row", "_block", "_index"
 CORRUPT = "_corrupt"
@@ -109,7 +109,7 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
             remedy="Publish them as they are: the cluster checks each event against its types.",
         )
 
-    def judged(raw: DataFrame) -> DataFrame:
+    def validated(raw: DataFrame) -> DataFrame:
         found = _flat(raw.schema)
         attributes = [each for each in schema.attributes if each.name in found]
         if not attributes:
@@ -132,11 +132,11 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
             are_bad.append(is_bad)
             shown = F.left(F.col(f"_raw{number}").cast("string"), F.lit(VALUE_SHOWN_MAX))
             problems.append(F.when(is_bad, _problem(F.lit(attribute.name), one.reason, shown)))
-        told = F.filter(F.array(*problems), lambda one: one.isNotNull())
+        row_problems = F.filter(F.array(*problems), lambda one: one.isNotNull())
         if record:
             text = F.left(F.col(CORRUPT), F.lit(VALUE_SHOWN_MAX))
             whole = F.array(_problem(F.lit(None), F.lit(OTHER_FIELDS), text))
-            told = F.when(F.col(CORRUPT).isNotNull(), whole).otherwise(told)
+            row_problems = F.when(F.col(CORRUPT).isNotNull(), whole).otherwise(row_problems)
         return (
             raw.select(*kept, *record, *raws)
             .select("*", *values)
@@ -144,16 +144,16 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
                 *kept,
                 *(F.col(f"_value{number}").alias(each.name) for number, each in enumerate(attributes)),
                 reduce(or_, are_bad).alias(REJECTED),
-                told.cast(PROBLEM).alias(PROBLEMS),
+                row_problems.cast(PROBLEM).alias(PROBLEMS),
             )
         )
 
-    return judged
+    return validated
 
 
 def _checked(
     column: Column, kind: T.DataType, attribute: Attribute, limits: Limits, parse_text: bool
-) -> Checked:
+) -> CheckedColumn:
     found = checked(column, kind, attribute, limits, parse_text)
     if found is None:
         raise CallerError(
@@ -165,23 +165,23 @@ def _checked(
     return found
 
 
-def good_events(judged: DataFrame) -> DataFrame:
+def good_events(validated: DataFrame) -> DataFrame:
     """Return the events that may be published, of what `validate` gave."""
-    good = judged.filter(~F.col(REJECTED))
-    return good.select([F.col(_quoted(name)) for name in judged.columns if not name.startswith("_")])
+    good = validated.filter(~F.col(REJECTED))
+    return good.select([F.col(_quoted(name)) for name in validated.columns if not name.startswith("_")])
 
 
-def rejected_values(judged: DataFrame) -> DataFrame:
+def rejected_values(validated: DataFrame) -> DataFrame:
     """Return everything that is wrong, of what `validate` gave, and where; columns as in `REJECTS`.
 
     What the table does not say of a place is null: a DataFrame that was not read from files has neither files
     nor rows. `BLOCK` and `INDEX` are kept, for `pipeline.prepare.raw.numbered`.
     """
-    file = F.col(FILE) if FILE in judged.columns else F.lit(None).cast("string")
-    row = F.col(ROW) if ROW in judged.columns else F.lit(None).cast("long")
-    kept = [name for name in (BLOCK, INDEX) if name in judged.columns]
+    file = F.col(FILE) if FILE in validated.columns else F.lit(None).cast("string")
+    row = F.col(ROW) if ROW in validated.columns else F.lit(None).cast("long")
+    kept = [name for name in (BLOCK, INDEX) if name in validated.columns]
     # Counting is a fence: a condition would else be pushed down to the files, all of its values said again.
-    fenced = judged.observe("rejects", F.count(F.lit(1)).alias("rows")).filter(REJECTED)
+    fenced = validated.observe("rejects", F.count(F.lit(1)).alias("rows")).filter(REJECTED)
     each = fenced.select(file.alias("file"), row.alias("row"), *kept, F.explode(PROBLEMS).alias("one"))
     return each.select("file", "row", *kept, "one.column", "one.reason", "one.value")
 

@@ -41,7 +41,7 @@ class NotificationReader(SimpleDataSourceStreamReader):
     def __init__(self, owner: str, client: dict[str, Any]) -> None:
         self._owner = owner
         self._client = client
-        self._listening: Listening | None = None
+        self._listening: BackgroundListener | None = None
 
     def initialOffset(self) -> dict[str, int]:
         """Begin to listen."""
@@ -58,13 +58,13 @@ class NotificationReader(SimpleDataSourceStreamReader):
         lost = end["taken"] - start["taken"]
         return iter([(self._owner, *[None] * 7, lost)] if lost else [])
 
-    def _queue(self) -> Listening:
+    def _queue(self) -> BackgroundListener:
         if self._listening is None:
-            self._listening = Listening(self._owner, self._client)
+            self._listening = BackgroundListener(self._owner, self._client)
         return self._listening
 
 
-class Listening:
+class BackgroundListener:
     """Listens in a thread, which has a client of its own, and ends with the process.
 
     Raises
@@ -94,7 +94,7 @@ class Listening:
         try:
             with (
                 Client(**client_options) as client,
-                client.listen(owner, on_silence=_tell_silence, on_return=_tell_return) as listener,
+                client.listen(owner, on_silence=_log_disconnect, on_return=_log_reconnect) as listener,
             ):
                 self._begun.set()
                 for notification in listener:
@@ -111,9 +111,9 @@ def _row_of(one: Notification) -> Row:
     return (*place, list(one.handles), list(one.ids), event, one.sequence, one.dropped)
 
 
-def _tell_silence() -> None:
+def _log_disconnect() -> None:
     log.warning("the connection to the cluster is lost; listening goes on")
 
 
-def _tell_return() -> None:
+def _log_reconnect() -> None:
     log.warning("the connection to the cluster is back")

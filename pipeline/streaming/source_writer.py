@@ -74,7 +74,7 @@ class WriteOptions(NamedTuple):
 
 
 @dataclass
-class Published(WriterCommitMessage):
+class PublishSummary(WriterCommitMessage):
     """What became of a task's rows.
 
     Attributes
@@ -110,15 +110,15 @@ class ClusterWriter(DataSourceArrowWriter):
         self.options = options
         self.job = uuid.uuid4().hex
 
-    def write(self, iterator: Iterator[pa.RecordBatch]) -> Published:
+    def write(self, iterator: Iterator[pa.RecordBatch]) -> PublishSummary:
         """Publish a task's rows."""
         return _published(self.options, self.job, iterator)
 
     def commit(self, messages: list[WriterCommitMessage | None]) -> None:
         """Fail when events were refused, unless they are ignored."""
-        told = _told(messages)
-        if told is not None and self.options.refused == "raise":
-            raise told
+        error = _refusal_error(messages)
+        if error is not None and self.options.refused == "raise":
+            raise error
 
 
 class StreamClusterWriter(DataSourceStreamArrowWriter):
@@ -128,7 +128,7 @@ class StreamClusterWriter(DataSourceStreamArrowWriter):
         self.options = options
         self.job = uuid.uuid4().hex
 
-    def write(self, iterator: Iterator[pa.RecordBatch]) -> Published:
+    def write(self, iterator: Iterator[pa.RecordBatch]) -> PublishSummary:
         """Publish a task's rows."""
         query, batch = (_property(name) for name in ("sql.streaming.queryId", "streaming.sql.batchId"))
         job = f"{query}-{batch}" if query and batch else self.job
@@ -136,14 +136,14 @@ class StreamClusterWriter(DataSourceStreamArrowWriter):
 
     def commit(self, messages: list[WriterCommitMessage | None], batchId: int) -> None:
         """Say what was refused."""
-        told = _told(messages)
-        if told is not None and self.options.refused == "raise":
-            log.warning("micro-batch %d: %s", batchId, told)
+        error = _refusal_error(messages)
+        if error is not None and self.options.refused == "raise":
+            log.warning("micro-batch %d: %s", batchId, error)
 
 
 def publish_rows(
     client: Publisher, batches: Iterable[pa.RecordBatch], options: WriteOptions, prefix: str
-) -> Published:
+) -> PublishSummary:
     """Publish record batches.
 
     Parameters
@@ -159,7 +159,7 @@ def publish_rows(
     PubSubError
         A batch as a whole cannot be published for another reason than its size.
     """
-    done = Published()
+    done = PublishSummary()
     waiting: deque[tuple[int, pa.RecordBatch, Any]] = deque()
 
     def finish() -> None:
@@ -206,7 +206,7 @@ def publish_rows(
     return done
 
 
-def _published(options: WriteOptions, job: str, batches: Iterable[pa.RecordBatch]) -> Published:
+def _published(options: WriteOptions, job: str, batches: Iterable[pa.RecordBatch]) -> PublishSummary:
     context = TaskContext.get()
     partition = context.partitionId() if context is not None else 0
     with Client(**options.client, publisher=f"spark-{job}") as client:
@@ -230,9 +230,9 @@ def _property(name: str) -> str | None:
     return None if context is None else context.getLocalProperty(name)
 
 
-def _told(messages: Iterable[WriterCommitMessage | None]) -> EventError | None:
+def _refusal_error(messages: Iterable[WriterCommitMessage | None]) -> EventError | None:
     """Return the error that tells of all refused events; None when there are none."""
-    published = [message for message in messages if isinstance(message, Published)]
+    published = [message for message in messages if isinstance(message, PublishSummary)]
     refused = sum(message.refused for message in published)
     if not refused:
         return None

@@ -31,9 +31,9 @@ from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from pubsub_cluster.pipeline.build import fragments as of_fragments  # noqa: E402
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, Written, map_fragment  # noqa: E402
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, WrittenFile, map_fragment  # noqa: E402
 from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
-    Placed,
+    PlacedFragment,
     make_changes,
     make_part,
     merge,
@@ -45,7 +45,7 @@ from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
 from tests.support.layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
 
 
-def refused_in(folder: Path, written: Sequence[Written]) -> dict[str, str]:
+def refused_in(folder: Path, written: Sequence[WrittenFile]) -> dict[str, str]:
     """Return codes by id."""
     import pyarrow.parquet as pq
 
@@ -224,10 +224,10 @@ def test_handles_may_be_given(tmp_path: Path) -> None:
 
 
 def test_parts_are_about_equal_ranges_of_ids() -> None:
-    written = [Written(str(n), "fragment", 10, {}, 100) for n in range(10)]
+    written = [WrittenFile(str(n), "fragment", 10, {}, 100) for n in range(10)]
     for count in (1, 3, 10, 99):
         parts = place(written, count)
-        assert [one for part in parts for one in part] == [Placed(str(n), 10 * n) for n in range(10)]
+        assert [one for part in parts for one in part] == [PlacedFragment(str(n), 10 * n) for n in range(10)]
         assert len(parts) == min(count, 10) and max(map(len, parts)) <= min(map(len, parts)) + 1
     assert place([], 3) == [[]]
 
@@ -244,12 +244,12 @@ def test_a_damaged_fragment_is_refused(tmp_path: Path) -> None:
     data[70] ^= 1
     (tmp_path / one.file).write_bytes(data)
     with pytest.raises(StoreError, match="damaged"):
-        make_part(tmp_path, [Placed(one.file, 0)], tmp_path / "part.packed", 1)
+        make_part(tmp_path, [PlacedFragment(one.file, 0)], tmp_path / "part.packed", 1)
 
 
 def test_large_fragments_are_closed_early(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(of_fragments, "FRAGMENT_SIZE_BYTES", 1)
-    monkeypatch.setattr(of_fragments, "ROWS_AT_ONCE", 2)
+    monkeypatch.setattr(of_fragments, "ROWS_PER_CHUNK", 2)
     written = write_fragments(tmp_path, [row_of(f"s{n}", f"a = {n} AND b > {n}") for n in range(7)])
     assert len(written) > 2 and sum(one.rows for one in written) == 7
 

@@ -121,7 +121,7 @@ def test_a_killed_worker_changes_nothing(
     """In each stage a task writes a file, and its worker dies before that is told."""
     from pubsub_cluster.pipeline.build import job as module
 
-    marks, told = tmp_path, module._told
+    marks, told = tmp_path, module._report_rows
 
     def killed_once(said: Iterator[dict[str, Any]], number: int | None = None) -> Iterator[pa.RecordBatch]:
         stage = marks / f"killed-{'fragments' if number is None else 'parts'}"
@@ -131,7 +131,7 @@ def test_a_killed_worker_changes_nothing(
                 os.kill(os.getpid(), signal.SIGKILL)
             yield batch
 
-    monkeypatch.setattr(module, "_told", killed_once)
+    monkeypatch.setattr(module, "_report_rows", killed_once)
     made = module.build(subscriptions(spark, list(range(9)), bad=2), tmp_path / "layout")
     assert len(list(marks.glob("killed-*"))) == 2
     assert found_in(made) == [
@@ -153,7 +153,7 @@ def test_handles_that_are_given_stay(spark: SparkSession, tmp_path: Path) -> Non
 
 
 def test_lines_are_what_load_takes() -> None:
-    from pubsub_cluster.pipeline.build.subscription_rows import is_of_lines, row_of_line, rows_of_lines
+    from pubsub_cluster.pipeline.build.subscription_rows import is_line_file, row_of_line, rows_of_lines
 
     assert row_of_line(
         b'{"id": "x", "expr": {"attr": "a", "op": "=", "value": 1}, "metadata": {"n": 1}}'
@@ -173,7 +173,7 @@ def test_lines_are_what_load_takes() -> None:
         assert row["code"] and row["error"] and row["file"] == "f" and "id" not in row
     batch = pa.record_batch({"line": [b"a = 1", b" ", b"["], "file": ["f", "f", "f"]})
     assert rows_of_lines(batch)["code"].to_pylist() == [None, "bad_expression"]
-    assert is_of_lines("x.ndjson") and is_of_lines("s3://b/x.json.gz") and not is_of_lines("x/y.parquet")
+    assert is_line_file("x.ndjson") and is_line_file("s3://b/x.json.gz") and not is_line_file("x/y.parquet")
 
 
 def test_the_command_builds_from_lines_and_tables(spark: SparkSession, tmp_path: Path) -> None:

@@ -28,17 +28,17 @@ from pubsub_cluster.pipeline.matching.plan import (
     TASK_BYTES_MAX,
     TASK_BYTES_MIN,
     FileSlice,
+    assign_files,
     choose_plan,
-    deal_files,
 )
-from pubsub_cluster.pipeline.matching.task import Answer, FileEvents, match_slices
+from pubsub_cluster.pipeline.matching.task import FileEvents, MatchOptions, match_slices
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.files.layout_folder import open_folder
 from tests.pipeline.folders import write_folder
 from tests.support.strategies import Case, cases
 from tests.support.vectors import Result, load_vectors, run_vector
 
-PLAIN = Answer(0, True, True)
+PLAIN = MatchOptions(0, True, True)
 TYPES = {"event_id": pa.int64(), "price": pa.int64(), "symbol": pa.string()}
 SUBSCRIPTIONS = (
     {"id": "dear", "owner": "ann", "expr": "price > 100"},
@@ -246,7 +246,7 @@ def test_tasks_get_the_same_share_and_files_are_dealt_whole(
     sizes: list[int], cores: int, tasks: int | None
 ) -> None:
     files = {f"{number:02}": size for number, size in enumerate(sizes)}
-    dealt = deal_files(files, cores, tasks)
+    dealt = assign_files(files, cores, tasks)
     shares = [sum(one.stop - one.start for one in task) for task in dealt]
     assert max(shares) - min(shares) <= 1
     if tasks is None:

@@ -123,8 +123,8 @@ def test_losses_are_told(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Non
     assert [row[-1] for row in reader.readBetweenOffsets({"taken": 3}, {"taken": 7})] == [4]
     with pytest.raises(ClusterError):
         reader.initialOffset()  # there is no cluster
-    monkeypatch.setattr(source_reader.Listening, "_listen", lambda self, *_: self._begun.set())
-    queue = source_reader.Listening("ann", {})
+    monkeypatch.setattr(source_reader.BackgroundListener, "_listen", lambda self, *_: self._begun.set())
+    queue = source_reader.BackgroundListener("ann", {})
     for number in range(NOTIFICATIONS_QUEUED_MAX + 5):
         queue._queued.put(Notification("ann", "p", "b", number, (1,), ("x",), {}, number, 0))
     assert len(queue.take(NOTIFICATIONS_QUEUED_MAX)) == NOTIFICATIONS_QUEUED_MAX

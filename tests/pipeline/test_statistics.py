@@ -37,8 +37,8 @@ from pubsub_cluster.pipeline.build.statistics import (  # noqa: E402
 )
 from pubsub_cluster.pipeline.io.parquet_files import find_files  # noqa: E402
 from pubsub_cluster.pipeline.io.rejects import Rejects  # noqa: E402
-from pubsub_cluster.pipeline.matching.columns import Packed  # noqa: E402
-from pubsub_cluster.pipeline.matching.plan import deal_files  # noqa: E402
+from pubsub_cluster.pipeline.matching.columns import ColumnPacking  # noqa: E402
+from pubsub_cluster.pipeline.matching.plan import assign_files  # noqa: E402
 from pubsub_cluster.tuner.statistics.frequencies_file import from_bytes  # noqa: E402
 
 if TYPE_CHECKING:
@@ -126,7 +126,7 @@ def test_slices_of_files_are_counted_as_one_process_counts(folder: Path) -> None
     files = find_files([str(folder)])
     expected = {name: files.schema().field(name).type for name in files.schema().names if name != "event_id"}
     for cores in (1, 1_000):
-        dealt = [one for mine in deal_files(files.sizes, cores) for one in mine]
+        dealt = [one for mine in assign_files(files.sizes, cores) for one in mine]
         tasks = [
             [one._replace(start=number, stop=number + 1, size=2)] for one in dealt for number in range(2)
         ]
@@ -136,7 +136,7 @@ def test_slices_of_files_are_counted_as_one_process_counts(folder: Path) -> None
         (row,) = next(merge_parts(iter(parts))).to_pylist()
         rejects = Rejects()
         rejects.add_lines(row["rejects"])
-        check_folder(Statistics(from_bytes(row["frequencies"]), rejects.told()), folder)
+        check_folder(Statistics(from_bytes(row["frequencies"]), rejects.records()), folder)
 
 
 def numbers(task: int) -> pa.RecordBatch:
@@ -145,7 +145,7 @@ def numbers(task: int) -> pa.RecordBatch:
 
 def test_batches_of_any_size_are_counted_alike() -> None:
     """As they come from a DataFrame: attributes of one type in one array."""
-    where = Packed({"long": ("a", "b")}, ("c",))
+    where = ColumnPacking({"long": ("a", "b")}, ("c",))
     pairs = pa.array([[n % 3, None if n % 2 else n % 5] for n in range(100)], pa.list_(pa.int64()))
     columns = {
         "event_id": pa.array([0] * 100),
@@ -167,7 +167,7 @@ def test_events_of_a_type_that_cannot_be_carried_are_told(tmp_path: Path) -> Non
     path = tmp_path / "binary.parquet"
     pq.write_table(pa.table({"a": [b"\xff", b"x"]}), path)
     files = find_files([str(path)])
-    tasks = deal_files(files.sizes, 1)
+    tasks = assign_files(files.sizes, 1)
     (row,) = next(count_slices(iter([numbers(0)]), tasks, {"a": pa.binary()}, Schema())).to_pylist()
     assert from_bytes(row["frequencies"]).event_count == 0 and len(row["rejects"]) == 1
 
@@ -193,7 +193,7 @@ def test_a_job_over_files_finds_what_one_process_finds(
 ) -> None:
     check_folder(count_files(spark, [str(folder)], SCHEMA), folder)
     monkeypatch.setattr(
-        statistics, "deal_files", lambda sizes, *_: [deal_files({one: 0}, 1)[0] for one in sizes]
+        statistics, "assign_files", lambda sizes, *_: [assign_files({one: 0}, 1)[0] for one in sizes]
     )
     monkeypatch.setattr(statistics, "PARTS_MERGED", 3)  # the driver gets what two tasks have merged
     check_folder(count_files(spark, [str(folder)], SCHEMA), folder)

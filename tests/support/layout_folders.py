@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, Written
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, WrittenFile
 from pubsub_cluster.pipeline.build.parts import make_changes, make_part, place
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, begin_generation, publish_generation
 
@@ -25,17 +25,17 @@ def batch_of(rows: Sequence[Row]) -> Any:
 
 def write_fragments(
     folder: Path, rows: Sequence[Row], schema: Schema = EMPTY_SCHEMA, size: int = 1 << 17, **options: Any
-) -> list[Written]:
+) -> list[WrittenFile]:
     """Write rows, in the order of their ids, as fragments of `size` rows."""
     writer = FragmentWriter(folder, schema, fragment_rows=size, **options)
     by_id = sorted(rows, key=lambda row: (row["id"] or "").encode(errors="surrogateescape"))
-    written: list[Written] = []
+    written: list[WrittenFile] = []
     for first in range(0, len(by_id), size):
         written += writer.add(batch_of(by_id[first : first + size]))
     return [*written, *writer.finish()]
 
 
-def fragments_of(written: Sequence[Written]) -> list[Written]:
+def fragments_of(written: Sequence[WrittenFile]) -> list[WrittenFile]:
     """Return the fragments among what was written."""
     return [one for one in written if one.kind == "fragment"]
 

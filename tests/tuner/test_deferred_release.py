@@ -35,7 +35,7 @@ def test_a_segment_is_held_until_some_time_after_it_is_dropped(monkeypatch: pyte
     assert held.over(100.0 + HELD_S / 2) == []
     assert held.over(100.0 + HELD_S) == [made.name, "a catalogue"]
     assert held.over(math.inf) == []
-    held.let_go("a catalogue")
+    held.release("a catalogue")
     assert is_open(made.name)
-    held.let_go(made.name)
+    held.release(made.name)
     assert not is_open(made.name)

@@ -21,7 +21,7 @@ from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from pubsub_cluster.tuner import self_check
 from pubsub_cluster.tuner.messages import Check
-from pubsub_cluster.tuner.self_check import REST_S, RESTS_S_MAX, ROWS_AT_ONCE, check_event
+from pubsub_cluster.tuner.self_check import PAUSE_S, PAUSES_S_MAX, ROWS_PER_PAUSE, check_event
 from tests.support.clusters import next_generation, wait_until
 from tests.support.matching_cases import Case
 from tests.support.strategies import cases
@@ -51,7 +51,7 @@ def test_differences_are_found_and_only_they(case: Any, wrong: int, row_count: i
         assert (found.handle, found.expected) == (catalogue.reader.columns.handle[row], row in right)
 
 
-@pytest.mark.parametrize("row_count", [1, ROWS_AT_ONCE, 250, 10_000])
+@pytest.mark.parametrize("row_count", [1, ROWS_PER_PAUSE, 250, 10_000])
 def test_a_check_lets_others_have_the_processor(row_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rests: list[float] = []
     # Here alone: other threads of this process may sleep meanwhile.
@@ -61,8 +61,8 @@ def test_a_check_lets_others_have_the_processor(row_count: int, monkeypatch: pyt
     asked = Check(0, [0], 1, 0, 1, 0, row_count, "")
     values = flatten_event({"a": 1}, EMPTY_SCHEMA, DEFAULT_LIMITS)
     assert check_event(catalogue.reader, values, asked, RANDOM) == (row_count, [])
-    assert len(rests) == row_count // ROWS_AT_ONCE
-    assert max(rests, default=0.0) <= REST_S and sum(rests) <= 1.01 * RESTS_S_MAX
+    assert len(rests) == row_count // ROWS_PER_PAUSE
+    assert max(rests, default=0.0) <= PAUSE_S and sum(rests) <= 1.01 * PAUSES_S_MAX
 
 
 @pytest.mark.cluster

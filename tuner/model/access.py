@@ -22,10 +22,10 @@ from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.statistics.selectivity import LabelStatistics
 
-NEVER_IN = np.inf
+NO_ACCESS = np.inf
 
 
-class Ways(NamedTuple):
+class AccessPaths(NamedTuple):
     """The way in of every predicate, and what is known of all slots.
 
     Attributes
@@ -58,9 +58,9 @@ class Ways(NamedTuple):
         return len(self.slot_probability) - 1
 
 
-def find_ways(
+def find_access_paths(
     spaces: CodeSpaces, predicates: Predicates, statistics: LabelStatistics, bit_probability: F8
-) -> Ways:
+) -> AccessPaths:
     """Work out the way in of every predicate; `bit_probability` is that of each bit."""
     attribute, lo, hi = predicates.attribute, predicates.lo, predicates.hi
     attribute_count, count = spaces.attribute_count, len(attribute)
@@ -90,7 +90,7 @@ def find_ways(
     slot_attribute = np.concatenate(
         (attribute[: predicates.slotted_count].astype(np.int32), numbers, np.full(1, -1, np.int32))
     )
-    return Ways(
+    return AccessPaths(
         probability,
         cost,
         slot_start,
@@ -126,7 +126,7 @@ def _probabilities(spaces: CodeSpaces, predicates: Predicates, statistics: Label
     return probability
 
 
-def choose_access(clause_start: I8, literal: I4, ways: Ways) -> I8:
+def choose_access(clause_start: I8, literal: I4, ways: AccessPaths) -> I8:
     """Choose for every clause the position of its access literal in `literal`; -1 for always.
 
     Parameters
@@ -135,16 +135,16 @@ def choose_access(clause_start: I8, literal: I4, ways: Ways) -> I8:
         Literals of each clause; every clause has at least one.
     literal : int32[]
     """
-    cost = np.where(literal & 1, NEVER_IN, ways.cost[literal >> 1])
+    cost = np.where(literal & 1, NO_ACCESS, ways.cost[literal >> 1])
     least = np.minimum.reduceat(cost, clause_start[:-1]) if len(clause_start) > 1 else np.zeros(0)
     count = np.diff(clause_start)
     position = np.arange(len(literal), dtype=np.int64)
     candidate = np.where(cost == np.repeat(least, count), position, len(literal))
     chosen = np.minimum.reduceat(candidate, clause_start[:-1]) if len(clause_start) > 1 else position
-    return np.where(least == NEVER_IN, -1, chosen).astype(np.int64)
+    return np.where(least == NO_ACCESS, -1, chosen).astype(np.int64)
 
 
-def slots_of(clause_start: I8, literal: I4, ways: Ways) -> tuple[I8, I8, I8]:
+def slots_of(clause_start: I8, literal: I4, ways: AccessPaths) -> tuple[I8, I8, I8]:
     """Return the position of each clause's access literal (-1: none), the slots, and how many each has."""
     count = np.diff(clause_start)
     access = np.full(len(count), -1, np.int64)
@@ -162,7 +162,7 @@ def slots_of(clause_start: I8, literal: I4, ways: Ways) -> tuple[I8, I8, I8]:
     return access, slot, slot_count
 
 
-def program_access(program: Sequence[int], ways: Ways) -> frozenset[int] | None:
+def program_access(program: Sequence[int], ways: AccessPaths) -> frozenset[int] | None:
     """Return predicates of which at least one holds whenever the program does; None when there are none.
 
     Parameters
@@ -174,7 +174,7 @@ def program_access(program: Sequence[int], ways: Ways) -> frozenset[int] | None:
     for code in program:
         if code >= 0:
             predicate = code >> 1
-            known = (NEVER_IN, None) if code & 1 else (float(ways.cost[predicate]), frozenset((predicate,)))
+            known = (NO_ACCESS, None) if code & 1 else (float(ways.cost[predicate]), frozenset((predicate,)))
             stack.append(known)
             continue
         operand_count = -code >> 1
@@ -183,7 +183,7 @@ def program_access(program: Sequence[int], ways: Ways) -> frozenset[int] | None:
         if code & 1 == 0:
             stack.append(min(operands, key=lambda operand: operand[0]))
         elif any(access is None for _, access in operands):
-            stack.append((NEVER_IN, None))
+            stack.append((NO_ACCESS, None))
         else:
             union = frozenset().union(*(access for _, access in operands if access is not None))
             stack.append((sum(cost for cost, _ in operands), union))

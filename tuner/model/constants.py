@@ -76,7 +76,6 @@ class CostConstants(NamedTuple):
 
 DEFAULT_CONSTANTS = CostConstants()
 
-"""What the ways of delivery cost is measured by whoever delivers."""
 log = logging.getLogger("pubsub_cluster.tuner")
 
 
@@ -107,18 +106,18 @@ class Measurement:
     def result(self) -> CostConstants:
         """Return the constants of matching, once it is done; the defaults where that failed."""
         try:
-            return CostConstants(**self.said())
+            return CostConstants(**self.values())
         except TypeError as error:
             log.warning("constants of the cost model not measured, the defaults are taken: %s", error)
             return DEFAULT_CONSTANTS
 
-    def said(self) -> dict[str, float]:
+    def values(self) -> dict[str, float]:
         """Return what was measured, once it is done; nothing where that failed."""
         if self._process is None:
             return {}
-        said, _ = self._process.communicate()
+        output, _ = self._process.communicate()
         try:
-            found: dict[str, float] = json.loads(said)
+            found: dict[str, float] = json.loads(output)
         except ValueError as error:
             log.warning("nothing was measured, the defaults are taken: %s", error)
             return {}

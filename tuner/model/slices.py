@@ -19,7 +19,7 @@ from pubsub_cluster.tuner.model.configuration import Bools, Problem
 
 SLICES_LEAST = 4
 SLICE_COUNTS = (4, 5, 6, 7, 8, 9, 10, 12, 14, 16, 20, 24, 28, 32, 40, 48, 64, 80, 96, 128, 192, 256)
-RANGES_LOOKED_AT = 2_000
+RANGES_SAMPLED = 2_000
 WORTH_CELLS_MAX = 0.8
 """Cells are of use when they let a range be looked at for less than this share of the events with a value."""
 
@@ -98,7 +98,7 @@ def _slices_of(
     """Try the numbers of slices on a sample of the attribute's ranges."""
     if not len(ranges):
         return ()
-    step = -(-len(ranges) // RANGES_LOOKED_AT)
+    step = -(-len(ranges) // RANGES_SAMPLED)
     ranges = ranges[::step]
     labels = problem.label_probability[slice(*problem.label_start[attribute : attribute + 2].tolist())]
     weight = uses[ranges] / uses[ranges].sum()

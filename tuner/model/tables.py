@@ -13,7 +13,7 @@ import numpy.typing as npt
 from pubsub_cluster.language.arrays import F8, I4, I8, expand_slices
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.code_space import CodeSpaces
-from pubsub_cluster.tuner.model.access import Ways
+from pubsub_cluster.tuner.model.access import AccessPaths
 from pubsub_cluster.tuner.model.configuration import BY_CELL, Configuration, TableSchema
 from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.model.source import Clauses
@@ -29,7 +29,7 @@ DIRECT_ENTRIES_PER_HASH_ENTRY = 16
 CHANCE_MIN = 1e-6
 """Estimates below are not believed; products of six stay within float32."""
 
-NOT_HERE = np.float32(np.inf)
+NO_LOOKUP = np.float32(np.inf)
 
 
 class CellMap(NamedTuple):
@@ -53,7 +53,7 @@ class Lookup(NamedTuple):
     Attributes
     ----------
     cost : tuple of float32[P]
-        Probability that the way is open; `NOT_HERE` where there is none.
+        Probability that the way is open; `NO_LOOKUP` where there is none.
     member_count : int64[P]
         Keys by label that a predicate has.
     """
@@ -154,13 +154,15 @@ def map_cells(
     return CellMap(cell, probability)
 
 
-def find_lookup(predicates: Predicates, ways: Ways, cells: CellMap) -> Lookup:
+def find_lookup(predicates: Predicates, ways: AccessPaths, cells: CellMap) -> Lookup:
     """Say what can be looked up of each predicate."""
     by_label = (
         (predicates.attribute >= 0) & ways.is_implied & ~predicates.is_exists & ~predicates.is_impossible
     )
-    label = np.where(by_label, np.clip(ways.cost, CHANCE_MIN, 1.0), NOT_HERE).astype(np.float32)
-    cell = np.where(cells.cell >= 0, np.clip(cells.probability, CHANCE_MIN, 1.0), NOT_HERE).astype(np.float32)
+    label = np.where(by_label, np.clip(ways.cost, CHANCE_MIN, 1.0), NO_LOOKUP).astype(np.float32)
+    cell = np.where(cells.cell >= 0, np.clip(cells.probability, CHANCE_MIN, 1.0), NO_LOOKUP).astype(
+        np.float32
+    )
     return Lookup((label, cell), np.where(by_label, np.diff(ways.slot_start), 1))
 
 
@@ -181,7 +183,7 @@ def table_keys(
     predicates: Predicates,
     lookup: Lookup,
     cells: CellMap,
-    ways: Ways,
+    ways: AccessPaths,
 ) -> TableKeys:
     """Make the keys of clauses that have a literal for every part."""
     count = len(clauses.start) - 1
@@ -197,8 +199,8 @@ def table_keys(
     for part, code in enumerate(codes):
         at = np.flatnonzero(attributes == code >> 1)
         cost = lookup.cost[code & 1][clauses.literal[at] >> 1]
-        if not (cost < NOT_HERE).all():
-            at, cost = at[cost < NOT_HERE], cost[cost < NOT_HERE]
+        if not (cost < NO_LOOKUP).all():
+            at, cost = at[cost < NO_LOOKUP], cost[cost < NO_LOOKUP]
         at = _cheapest(clauses.owner[at], cost, at)
         looked_up[part] = at
         mine = clauses.literal[at] >> 1

@@ -9,7 +9,7 @@ import numpy as np
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.code_space import CodeSpaces, LabelTests, build_code_spaces, gather_predicates
-from pubsub_cluster.tuner.model.access import Ways, find_ways
+from pubsub_cluster.tuner.model.access import AccessPaths, find_access_paths
 from pubsub_cluster.tuner.model.predicates import Predicates, number_predicates
 from pubsub_cluster.tuner.model.source import (
     Clauses,
@@ -23,7 +23,7 @@ from pubsub_cluster.tuner.statistics.bits import bit_probabilities
 from pubsub_cluster.tuner.statistics.selectivity import EventSample, EventStatistics, LabelStatistics
 
 
-class Work(NamedTuple):
+class BuildInput(NamedTuple):
     """What is known once predicates are numbered; `literal` is by literal of the catalogue."""
 
     attribute_id: I4
@@ -34,7 +34,7 @@ class Work(NamedTuple):
     predicates: Predicates
     literal: I4
     statistics: LabelStatistics
-    ways: Ways
+    ways: AccessPaths
     program_code: I4
 
     def clauses(self, picked: slice | I4 | I8) -> Clauses:
@@ -45,7 +45,7 @@ class Work(NamedTuple):
 
 def prepare(
     catalogue: CatalogueReader, counts: CatalogueCounts, version: int, sample: EventStatistics | None
-) -> Work:
+) -> BuildInput:
     """Gather what a layout is of, number its predicates and estimate them; as `build_layout`."""
     source = collect_source(catalogue.columns, counts, version)
     use_count = literal_uses(source, counts.predicates)
@@ -64,8 +64,8 @@ def prepare(
     literal[1::2] += 1
     bits = predicates.catalogue[predicates.point_count : predicates.slotted_count].tolist()
     likely = bit_probabilities([catalogue.predicate(bit) for bit in bits], events)
-    ways = find_ways(spaces, predicates, statistics, likely)
-    return Work(
+    ways = find_access_paths(spaces, predicates, statistics, likely)
+    return BuildInput(
         gathered.attribute_id,
         names,
         tests,

@@ -33,7 +33,7 @@ from pubsub_cluster.tuner.multicast.groups import (
     form_groups,
 )
 from pubsub_cluster.tuner.multicast.interest import owner_cells
-from pubsub_cluster.tuner.multicast.owner_shares import Chosen
+from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
 
 EVENTS_MIN = 64
 """Sampled events without which no groups are formed."""
@@ -154,6 +154,6 @@ def _interests(
     reader: CatalogueReader, counts: CatalogueCounts, version: int, owners: I4, grid: Grid
 ) -> Interests:
     cells = np.zeros((len(owners), grid.word_count), np.uint64)
-    for block in owner_cells(reader, counts, grid, version, Chosen.of(owners, counts.owners)):
+    for block in owner_cells(reader, counts, grid, version, OwnerSet.of(owners, counts.owners)):
         cells[np.searchsorted(owners, block.owner)] = block.cells
     return Interests(tuple(map(str, owners.tolist())), cells)

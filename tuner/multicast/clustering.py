@@ -32,7 +32,7 @@ from pubsub_cluster.language.arrays import F8, I4, I8, U8
 PASSES_MAX = 100
 """Of Forgy k-means; the paper limits them too and does not say to how many (RIABOV-21)."""
 
-FOUNDING_CELLS = 1_000
+SEED_CELLS = 1_000
 """That pairwise grouping starts Forgy k-means from, at least: its time grows with their square."""
 BLOCK_CELLS = 64
 
@@ -43,7 +43,7 @@ MEASURES: tuple[Measure, ...] = ("total", "mean")
 METHODS = ("forgy", "pairwise", "spanning-tree")
 
 
-class Formed(NamedTuple):
+class CellGrouping(NamedTuple):
     """Cells in groups.
 
     Attributes
@@ -61,7 +61,7 @@ class Formed(NamedTuple):
     is_stable: bool = True
 
 
-def form(method: str, weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> Formed:
+def form(method: str, weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> CellGrouping:
     """Form groups of cells by one of `METHODS`.
 
     Parameters
@@ -106,7 +106,7 @@ def forgy(
     renewal: Renewal = "move",
     start: Start = "pairs",
     passes_max: int = PASSES_MAX,
-) -> Formed:
+) -> CellGrouping:
     """Form groups by Forgy k-means (RIABOV A.2; D-20).
 
     Some cells found the groups, all others join the closest of these. In a pass over all cells each leaves
@@ -121,41 +121,41 @@ def forgy(
         over, so that all are judged as they were before it, a cell's own with it.
     start : {"pairs", "heaviest", "growing"}
         What founds the groups: pairwise grouping of the first cells, twice as many as groups and
-        `FOUNDING_CELLS` at least; or, as in the paper, each of the first cells one. The others then join them
+        `SEED_CELLS` at least; or, as in the paper, each of the first cells one. The others then join them
         as they were founded, or, ``growing``, one after the other, each the groups that those before it made.
     passes_max : int
     """
     if group_count >= len(weight):
-        return Formed(np.arange(len(weight), dtype=np.int32))
+        return CellGrouping(np.arange(len(weight), dtype=np.int32))
     founded = np.arange(group_count, dtype=np.int32)
     if start == "pairs":
-        first = slice(max(FOUNDING_CELLS, 2 * group_count))
+        first = slice(max(SEED_CELLS, 2 * group_count))
         founded = pairwise(weight[first], bits[first], group_count, measure).group
-    books = _Books(weight, bits, founded, measure, start == "growing")
+    state = _KMeansState(weight, bits, founded, measure, start == "growing")
     for passes in range(1, passes_max + 1):
-        left = np.bincount(books.group, minlength=group_count)
-        closest = books.closest_of(np.arange(len(weight))) if renewal == "pass" else None
+        left = np.bincount(state.group, minlength=group_count)
+        closest = state.closest_of(np.arange(len(weight))) if renewal == "pass" else None
         moves: list[tuple[int, int]] = []
         for cell in range(len(weight)):
-            own = int(books.group[cell])
+            own = int(state.group[cell])
             if left[own] == 1:
                 continue
-            new = books.closest(cell) if closest is None else int(closest[cell])
+            new = state.closest(cell) if closest is None else int(closest[cell])
             if new == own:
                 continue
             left[own] -= 1
             left[new] += 1
             moves.append((cell, new))
             if renewal == "move":
-                books.renew([(cell, new)])
+                state.renew([(cell, new)])
         if renewal == "pass":
-            books.renew(moves)
+            state.renew(moves)
         if not moves:
-            return Formed(books.group, passes)
-    return Formed(books.group, passes_max, False)
+            return CellGrouping(state.group, passes)
+    return CellGrouping(state.group, passes_max, False)
 
 
-class _Books:
+class _KMeansState:
     """Groups of Forgy k-means: their cells, members, p and reach.
 
     Parameters
@@ -247,7 +247,7 @@ def _pair_distances(measure: Measure, number: int, weight: F8, reach: F8, bits: 
     return found
 
 
-def pairwise(weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> Formed:
+def pairwise(weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> CellGrouping:
     """Form groups by pairwise grouping (RIABOV A.3; D-22): join the closest two until few enough are left.
 
     A joined pair takes the place of its first. Parameters are those of `form`.
@@ -255,7 +255,7 @@ def pairwise(weight: F8, bits: U8, group_count: int, measure: Measure = "total")
     pairs = _Pairs(weight, bits, measure)
     for _ in range(len(weight) - group_count):
         pairs.join()
-    return Formed(_numbered(pairs.first_of))
+    return CellGrouping(_numbered(pairs.first_of))
 
 
 class _Pairs:
@@ -310,7 +310,7 @@ class _Pairs:
             self._look_up(number, self._distances(number))
 
 
-def spanning_tree(weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> Formed:
+def spanning_tree(weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> CellGrouping:
     """Form groups by a minimum spanning tree (RIABOV A.3; D-22); parameters are those of `form`.
 
     All distances are taken once; edges come by increasing distance until `group_count` components are left.
@@ -339,7 +339,7 @@ def spanning_tree(weight: F8, bits: U8, group_count: int, measure: Measure = "to
     for _, one, other in sorted(edges)[: max(count - group_count, 0)]:
         low, high = sorted((int(first_of[one]), int(first_of[other])))
         first_of[first_of == high] = low
-    return Formed(_numbered(first_of))
+    return CellGrouping(_numbered(first_of))
 
 
 def _is_before(cell: int, parent: I8) -> npt.NDArray[np.bool_]:

@@ -29,7 +29,7 @@ from pubsub_cluster.tuner.multicast.grid import (
     make_grid,
 )
 from pubsub_cluster.tuner.multicast.interest import Literals
-from pubsub_cluster.tuner.multicast.owner_shares import Chosen
+from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
 from pubsub_cluster.tuner.statistics.event_rows import pick_events
 
 STEPS = (2, 4, 8, 16, 32, 64)
@@ -170,7 +170,7 @@ def _clauses_of(source: Source, owners: I4, owner_count: int) -> tuple[I8, I4]:
 
     One owner's are cut off where they are too many alone.
     """
-    chosen = Chosen.of(owners, owner_count)
+    chosen = OwnerSet.of(owners, owner_count)
     clauses, whose = [np.zeros(0, np.int64)], [np.zeros(0, np.int32)]
     for first in range(0, source.clause_count, BLOCK_CLAUSES):
         clause = np.arange(first, min(first + BLOCK_CLAUSES, source.clause_count))

@@ -28,7 +28,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.multicast.clustering import (
     MEASURES,
     METHODS,
-    Formed,
+    CellGrouping,
     Measure,
     expected_waste,
     form,
@@ -98,7 +98,7 @@ class CellTotals(NamedTuple):
     signature: U8
 
 
-class Kept(NamedTuple):
+class KeptCells(NamedTuple):
     """The hyper-cells that are grouped: the list h of RIABOV A.2, greatest first.
 
     Attributes
@@ -135,7 +135,7 @@ class Groups(NamedTuple):
         That an event lies in the group's cells; what is missing to 1 is that of S_0.
     waste : float64[n]
         EW: members who are not interested in an event of the group, on average.
-    formed : Formed
+    formed : CellGrouping
         Of the hyper-cells.
     """
 
@@ -145,7 +145,7 @@ class Groups(NamedTuple):
     size: I8
     probability: F8
     waste: F8
-    formed: Formed
+    formed: CellGrouping
 
     @property
     def expected_waste(self) -> float:
@@ -272,7 +272,7 @@ def _hash(name: str) -> U8:
     return np.frombuffer(digest, "<u8").astype(np.uint64)
 
 
-def keep_cells(cell_weight: F8, totals: CellTotals, options: GroupOptions) -> Kept:
+def keep_cells(cell_weight: F8, totals: CellTotals, options: GroupOptions) -> KeptCells:
     """Return the hyper-cells of the greatest p(g) * #l(g); of equal ones, those of the first cells."""
     cell = np.flatnonzero((cell_weight > 0) & (totals.size > 0))
     first, number = _distinct(totals.signature[cell], cell, options.hyper_cells)
@@ -283,7 +283,7 @@ def keep_cells(cell_weight: F8, totals: CellTotals, options: GroupOptions) -> Ke
     rank[best] = np.arange(len(best), dtype=np.int32)
     of_cell = np.full(len(cell_weight), CATCH_ALL, np.int32)
     of_cell[cell] = rank[number]
-    return Kept(of_cell, first[best], weight[best], size[best])
+    return KeptCells(of_cell, first[best], weight[best], size[best])
 
 
 def _distinct(signature: U8, cell: I8, is_merging: bool) -> tuple[I8, I8]:
@@ -321,14 +321,16 @@ def pack_bits(is_in: Bools) -> U8:
     return np.packbits(padded, axis=-1, bitorder="little").view("<u8").astype(np.uint64, copy=False)
 
 
-def describe_groups(grid: Grid, kept: Kept, formed: Formed, sizes: I8, event_count: float) -> Groups:
+def describe_groups(
+    grid: Grid, kept: KeptCells, formed: CellGrouping, sizes: I8, event_count: float
+) -> Groups:
     """Return what there is to say of groups of kept hyper-cells.
 
     Parameters
     ----------
     grid : Grid
-    kept : Kept
-    formed : Formed
+    kept : KeptCells
+    formed : CellGrouping
     sizes : int64[n]
         Members of each group.
     event_count : float

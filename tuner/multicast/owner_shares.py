@@ -10,7 +10,7 @@ from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.tuner.multicast.grid import Bools
 
 
-class Slice(NamedTuple):
+class OwnerPartition(NamedTuple):
     """The share of one of several who divide a catalogue's owners: those with ``owner % of == number``."""
 
     number: int = 0
@@ -22,7 +22,7 @@ class Slice(NamedTuple):
         return found
 
 
-class Chosen(NamedTuple):
+class OwnerSet(NamedTuple):
     """Some of a catalogue's owners.
 
     Attributes
@@ -34,7 +34,7 @@ class Chosen(NamedTuple):
     is_chosen: Bools
 
     @classmethod
-    def of(cls, owners: I4, owner_count: int) -> Chosen:
+    def of(cls, owners: I4, owner_count: int) -> OwnerSet:
         """Return the choice of some owners of so many."""
         is_chosen = np.zeros(owner_count + 1, np.bool_)
         is_chosen[owners] = True
@@ -46,7 +46,7 @@ class Chosen(NamedTuple):
         return found
 
 
-Share: TypeAlias = Slice | Chosen
+Share: TypeAlias = OwnerPartition | OwnerSet
 
 
-ALL_OWNERS = Slice()
+ALL_OWNERS = OwnerPartition()

@@ -19,11 +19,11 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools, Entries, distinct_of, shape_counts
 from pubsub_cluster.tuner.model.predicates import Predicates
-from pubsub_cluster.tuner.packing.columns import Shares, write_uniform
-from pubsub_cluster.tuner.packing.prefilters import write_fronts
+from pubsub_cluster.tuner.packing.columns import SectionEntries, write_uniform
+from pubsub_cluster.tuner.packing.prefilters import write_prefilters
 from pubsub_cluster.tuner.packing.section_formats import (
     SORTED_ENTRIES_MIN,
-    plan_forms,
+    plan_formats,
     write_columns,
     write_runs,
 )
@@ -61,12 +61,12 @@ class BlobWriter:
 
     Parameters
     ----------
-    room_words : int
+    capacity_words : int
         To begin with; memory is only taken for what is written.
     """
 
-    def __init__(self, room_words: int) -> None:
-        self._words = _by_line(room_words)
+    def __init__(self, capacity_words: int) -> None:
+        self._words = _aligned_words(capacity_words)
         self.size = 0
         self.has_fronts = False
 
@@ -75,7 +75,7 @@ class BlobWriter:
         first = self.size
         self.size += count
         if self.size > len(self._words):
-            grown = _by_line(max(self.size, len(self._words) * 3 // 2))
+            grown = _aligned_words(max(self.size, len(self._words) * 3 // 2))
             grown[:first] = self._words[:first]
             self._words = grown
         return first
@@ -107,7 +107,7 @@ class BlobWriter:
         return self._words[: self.size]
 
 
-def _by_line(count: int) -> I4:
+def _aligned_words(count: int) -> I4:
     """Return room for words that begins a line of memory."""
     room = np.empty(count + form.LINE_WORDS, np.int32)
     first = -(room.ctypes.data // room.itemsize) % form.LINE_WORDS
@@ -141,9 +141,9 @@ def pack_entries(
 
     within = np.arange(count) - np.repeat(group_begin, group_size)
     begin = np.flatnonzero(within % CLUSTER_ENTRIES_MAX == 0)
-    shares = Shares(order, begin, np.diff(np.append(begin, count)))
+    shares = SectionEntries(order, begin, np.diff(np.append(begin, count)))
     key = entries.key[order[begin]]
-    form_of = plan_forms(entries, shares, predicates, key)
+    form_of = plan_formats(entries, shares, predicates, key)
     digits = None if entries.digits is None else entries.digits[order[begin]]
     digit_words = 0 if digits is None else 1 + digits.shape[1]
     words = form_of.words(1 + digit_words) + 1 + 4 * form_of.is_long + digit_words + shares.size
@@ -164,7 +164,7 @@ def pack_entries(
         for column in range(digits.shape[1]):
             out[at + 1 + column] = digits[:, column]
         at = at + digit_words
-    write_fronts(out, at, form_of.fronts, shares, entries, predicates)
+    write_prefilters(out, at, form_of.fronts, shares, entries, predicates)
     at = write_runs(out, at, form_of.run_count, form_of.first_literal, begin, shares.size)
     at = write_uniform(out, at, form_of.uniform, shares, entries.residual, form_of.first_range, predicates)
     write_columns(out, at, form_of, shares, entries, predicates)
@@ -218,7 +218,7 @@ def _sort_large_groups(entries: Entries, order: I8, group_begin: I8, group_size:
     order[at] = mine[np.lexsort([*keys, group])]
 
 
-def deal_clusters(clusters: Sections, slot_probability: F8, partition_cost: F8) -> tuple[I4, F8]:
+def partition_clusters(clusters: Sections, slot_probability: F8, partition_cost: F8) -> tuple[I4, F8]:
     """Deal clusters of slots to partitions of about equal expected cost.
 
     Parameters
@@ -233,13 +233,13 @@ def deal_clusters(clusters: Sections, slot_probability: F8, partition_cost: F8) 
     partition : int32[C]
     cost : float64[P]
     """
-    return deal(
+    return balance_partitions(
         slot_probability[clusters.key] * (CLUSTER_NS + ENTRY_NS * clusters.entry_count), partition_cost
     )
 
 
-def deal(expected: F8, partition_cost: F8) -> tuple[I4, F8]:
-    """Deal clusters that cost so much to partitions; else as `deal_clusters`.
+def balance_partitions(expected: F8, partition_cost: F8) -> tuple[I4, F8]:
+    """Deal clusters that cost so much to partitions; else as `partition_clusters`.
 
     Heavy clusters go one by one to the lightest partition (longest processing time first), the many light
     ones in turn, by falling cost.

@@ -24,7 +24,7 @@ SORTED_MIN = 64
 """Sections with so many entries are in the order of their first uniform column."""
 
 
-class Shares(NamedTuple):
+class SectionEntries(NamedTuple):
     """How the entries of all sections lie: section s has ``order[begin[s]:begin[s] + size[s]]``."""
 
     order: I8
@@ -56,7 +56,7 @@ class UniformColumn(NamedTuple):
 
 
 def plan_uniform(
-    shares: Shares,
+    shares: SectionEntries,
     residual: I4,
     first: I8,
     counts: tuple[I8, I8],
@@ -67,7 +67,7 @@ def plan_uniform(
 
     Parameters
     ----------
-    shares : Shares
+    shares : SectionEntries
     residual : int32[]
     first : int64[e]
         First interval of each entry in `residual`.
@@ -118,7 +118,9 @@ def _column(section: I8, literal: I4, begin: I8, size: I8, predicates: Predicate
     return UniformColumn(section, code, common, words)
 
 
-def sort_by_first(shares: Shares, columns: list[UniformColumn], residual: I4, first: I8, test: I4) -> None:
+def sort_by_first(
+    shares: SectionEntries, columns: list[UniformColumn], residual: I4, first: I8, test: I4
+) -> None:
     """Bring the entries of large sections into the order of their first uniform column, in place."""
     if not columns:
         return
@@ -159,7 +161,7 @@ def write_uniform(
     out: I4,
     at: I8,
     columns: list[UniformColumn],
-    shares: Shares,
+    shares: SectionEntries,
     residual: I4,
     first: I8,
     predicates: Predicates,
@@ -195,7 +197,9 @@ def write_uniform(
     return at
 
 
-def narrow_sections(shares: Shares, residual: I4, first: I8, intervals: I8, predicates: Predicates) -> Bools:
+def narrow_sections(
+    shares: SectionEntries, residual: I4, first: I8, intervals: I8, predicates: Predicates
+) -> Bools:
     """Say of which sections all interval literals fit into halves of words."""
     is_narrow = (predicates.label_count <= form.HALF_MAX) & (
         np.arange(len(predicates.label_count)) <= form.HALF_MAX >> 1

@@ -14,7 +14,7 @@ import numpy.typing as npt
 from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX
-from pubsub_cluster.tuner.model.access import Ways, slots_of
+from pubsub_cluster.tuner.model.access import AccessPaths, slots_of
 from pubsub_cluster.tuner.model.entries import Bools, Entries, shape_code
 from pubsub_cluster.tuner.model.predicates import FLAG_COLUMN, INTERVAL_COLUMN, TEST_COLUMN, Predicates
 from pubsub_cluster.tuner.model.source import Clauses
@@ -70,7 +70,7 @@ class PackedTables(NamedTuple):
     table_entries: I8
 
 
-def residual_order(predicates: Predicates, ways: Ways) -> ResidualOrder:
+def residual_order(predicates: Predicates, ways: AccessPaths) -> ResidualOrder:
     """Rank all literals.
 
     Ranges go by the mean of their attribute, so that the clauses of a section have their attributes in the
@@ -150,7 +150,7 @@ class TablePacker:
     def __init__(
         self,
         predicates: Predicates,
-        ways: Ways,
+        ways: AccessPaths,
         lookup: Lookup,
         cells: CellMap,
         order: ResidualOrder,
@@ -283,7 +283,7 @@ class TablePacker:
 def slot_entries(
     clauses: Clauses,
     row: I4,
-    ways: Ways,
+    ways: AccessPaths,
     order: ResidualOrder,
     programs: list[tuple[list[int], int]],
     row_once: Bools,
@@ -294,7 +294,7 @@ def slot_entries(
     ----------
     clauses : Clauses
     row : int32[m]
-    ways : Ways
+    ways : AccessPaths
     order : ResidualOrder
     programs : list of (slots, program)
     row_once : bool[R]

@@ -15,10 +15,10 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.language.arrays import F4, I4, I8
-from pubsub_cluster.tuner.model.access import Ways
+from pubsub_cluster.tuner.model.access import AccessPaths
 from pubsub_cluster.tuner.model.predicates import SPREAD_MAX, Predicates
 from pubsub_cluster.tuner.model.source import Clauses
-from pubsub_cluster.tuner.model.tables import NOT_HERE, Lookup
+from pubsub_cluster.tuner.model.tables import NO_LOOKUP, Lookup
 
 MATRIX_ITEMS_MAX = 1 << 20
 BLOCK_CLAUSES_MIN, BLOCK_CLAUSES_MAX = 1 << 12, 1 << 16
@@ -29,7 +29,7 @@ TABLES_MAX = 1 << 15
 """Numbers of fewer tables have two bytes."""
 
 
-class Prices(NamedTuple):
+class LiteralCosts(NamedTuple):
     """What a literal's ways cost; all arrays but `tables` are by literal, ``2 * predicate + negated``.
 
     Attributes
@@ -56,8 +56,10 @@ class Prices(NamedTuple):
     is_impossible: npt.NDArray[np.bool_] | None
 
 
-def price_literals(codes: list[list[int]], predicates: Predicates, lookup: Lookup, ways: Ways) -> Prices:
-    """Work out what `deal_clauses` looks up of literals.
+def literal_costs(
+    codes: list[list[int]], predicates: Predicates, lookup: Lookup, ways: AccessPaths
+) -> LiteralCosts:
+    """Work out what `place_clauses` looks up of literals.
 
     Parameters
     ----------
@@ -74,12 +76,12 @@ def price_literals(codes: list[list[int]], predicates: Predicates, lookup: Looku
     for by_cell in (0, 1):
         is_used = any(code & 1 == by_cell for code in wanted)
         predicate_row = row_of_code[2 * predicates.attribute + by_cell]
-        is_here = (lookup.cost[by_cell] < NOT_HERE) & (predicate_row < len(wanted))
+        is_here = (lookup.cost[by_cell] < NO_LOOKUP) & (predicate_row < len(wanted))
         rows.append(_by_literal(predicate_row, is_here, len(wanted))[: None if is_used else 0])
-        costs.append(_by_literal(lookup.cost[by_cell], is_here, NOT_HERE)[: None if is_used else 0])
+        costs.append(_by_literal(lookup.cost[by_cell], is_here, NO_LOOKUP)[: None if is_used else 0])
     everything = np.ones(len(ways.cost), bool)
     has_sets, is_impossible = bool((lookup.member_count > 1).any()), predicates.is_impossible
-    return Prices(
+    return LiteralCosts(
         [[number[code] for code in mine] for mine in codes],
         len(wanted) + 1,
         (rows[0].astype(np.int32), rows[1].astype(np.int32)),
@@ -97,7 +99,9 @@ def _by_literal(value: npt.NDArray[Any], is_here: npt.NDArray[np.bool_], otherwi
     return found
 
 
-def deal_clauses(clauses: Callable[[Any], Clauses], clause_count: int, prices: Prices) -> npt.NDArray[Any]:
+def place_clauses(
+    clauses: Callable[[Any], Clauses], clause_count: int, prices: LiteralCosts
+) -> npt.NDArray[Any]:
     """Return the table of each clause, `SLOT` or `NEVER`.
 
     Parameters
@@ -105,7 +109,7 @@ def deal_clauses(clauses: Callable[[Any], Clauses], clause_count: int, prices: P
     clauses : callable
         From some clauses, a slice or an array, to their literals, numbered by the layout.
     clause_count : int
-    prices : Prices
+    prices : LiteralCosts
     """
     small = np.int16 if len(prices.tables) < TABLES_MAX else np.int32  # sorted by radix
     table_of = np.empty(clause_count, small)
@@ -118,30 +122,32 @@ def deal_clauses(clauses: Callable[[Any], Clauses], clause_count: int, prices: P
     return table_of
 
 
-def assign_block(clauses: Clauses, prices: Prices, matrix: F4 | None = None) -> I4:
+def assign_block(clauses: Clauses, prices: LiteralCosts, matrix: F4 | None = None) -> I4:
     """Return the table of each clause, `SLOT` or `NEVER`.
 
     Parameters
     ----------
     clauses : Clauses
         Literals numbered by the layout.
-    prices : Prices
+    prices : LiteralCosts
     matrix : float32[], optional
         Room for ``prices.row_count * clauses`` items, to be overwritten.
     """
     count, literal = len(clauses.start) - 1, clauses.literal
-    table, best = np.full(count, SLOT, np.int32), np.full(count, NOT_HERE, np.float32)
+    table, best = np.full(count, SLOT, np.int32), np.full(count, NO_LOOKUP, np.float32)
     filled = np.flatnonzero(np.diff(clauses.start))
     if not len(filled):
         return table
     best[filled] = np.minimum.reduceat(prices.slot_cost[literal], clauses.start[filled])
-    room = prices.row_count * count
-    cost, members = _lay_out(clauses, prices, np.empty(room, np.float32) if matrix is None else matrix[:room])
+    scratch = prices.row_count * count
+    cost, members = _lay_out(
+        clauses, prices, np.empty(scratch, np.float32) if matrix is None else matrix[:scratch]
+    )
     held: dict[int, I8] = {}
     for number, parts in enumerate(prices.tables):
         for part in parts:
             if part not in held:
-                held[part] = np.flatnonzero(cost[part] < NOT_HERE)
+                held[part] = np.flatnonzero(cost[part] < NO_LOOKUP)
         rarest, *others = sorted(parts, key=lambda part: len(held[part]))
         rows = held[rarest]
         if not len(rows):
@@ -164,11 +170,11 @@ def assign_block(clauses: Clauses, prices: Prices, matrix: F4 | None = None) -> 
     return table
 
 
-def _lay_out(clauses: Clauses, prices: Prices, room: F4) -> tuple[F4, F4 | None]:
+def _lay_out(clauses: Clauses, prices: LiteralCosts, scratch: F4) -> tuple[F4, F4 | None]:
     """Return cost and keys of every way of every clause; of several literals the cheapest, first."""
     count = len(clauses.start) - 1
-    room[:] = NOT_HERE
-    members = None if prices.members is None else np.ones(len(room), np.float32)
+    scratch[:] = NO_LOOKUP
+    members = None if prices.members is None else np.ones(len(scratch), np.float32)
     backwards = clauses.literal[::-1]  # of equals the last one written stays
     for by_cell in (0, 1):
         if not len(prices.row[by_cell]):
@@ -179,15 +185,15 @@ def _lay_out(clauses: Clauses, prices: Prices, room: F4) -> tuple[F4, F4 | None]
         at += clauses.owner[::-1]
         value = prices.cost[by_cell][literal]
         while len(at):
-            room[at] = value
+            scratch[at] = value
             if members is not None and prices.members is not None and by_cell == 0:
                 members[at] = prices.members[literal]
             elif members is not None:
                 members[at] = 1.0
-            cheaper = np.flatnonzero(room[at] > value)
+            cheaper = np.flatnonzero(scratch[at] > value)
             at, value, literal = at[cheaper], value[cheaper], literal[cheaper]
     shape = (prices.row_count, count)
-    return room.reshape(shape), None if members is None else members.reshape(shape)
+    return scratch.reshape(shape), None if members is None else members.reshape(shape)
 
 
 def clauses_by_table(table_of: npt.NDArray[Any], table_count: int) -> list[I4]:

@@ -14,12 +14,12 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools, Entries, distinct_of
 from pubsub_cluster.tuner.model.predicates import Predicates
-from pubsub_cluster.tuner.packing.columns import Shares
+from pubsub_cluster.tuner.packing.columns import SectionEntries
 
 INTERVALS_MIN = 8
 """Mixed intervals of an entry from which on a front is worth its words."""
 
-FEW_IN = 16
+COVERAGE_DIVISOR = 16
 """Entries, of a table or of the slots, of which one at least should be in a section with a front."""
 
 COUNTS_MAX = 1 << 22
@@ -29,7 +29,7 @@ FIRST_BYTE, LAST_BYTE = form.FRONT_HALF, form.FRONT_HALF - 1
 """What every label passes."""
 
 
-class Front(NamedTuple):
+class Prefilter(NamedTuple):
     """The fronts of sections with equally many intervals.
 
     Attributes
@@ -55,7 +55,7 @@ class _Ranges(NamedTuple):
     passes: F8
 
 
-def choose_fronts(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8) -> Bools:
+def choose_prefilters(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8) -> Bools:
     """Say which sections get a front: of those of one key only the first ones, so that lines can be counted.
 
     A few are not worth what every event does for them.
@@ -70,7 +70,7 @@ def choose_fronts(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8) ->
         Entries of each section, and the key that leads to it.
     """
     chosen = able & (intervals - uniform >= INTERVALS_MIN) & (intervals <= form.INTERVAL_MASK)
-    is_worth_it = int(size[chosen].sum()) * FEW_IN >= int(size.sum())
+    is_worth_it = int(size[chosen].sum()) * COVERAGE_DIVISOR >= int(size.sum())
     if not is_worth_it:
         chosen[:] = False
     if not chosen.any():
@@ -83,9 +83,9 @@ def choose_fronts(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8) ->
     return np.asarray(chosen & (refused < first))
 
 
-def plan_fronts(
-    section: I8, shares: Shares, entries: Entries, intervals: I8, predicates: Predicates
-) -> list[Front]:
+def plan_prefilters(
+    section: I8, shares: SectionEntries, entries: Entries, intervals: I8, predicates: Predicates
+) -> list[Prefilter]:
     """Order the entries of sections with a front, in place, and choose the attributes of their blocks."""
     found = []
     for width in distinct_of(intervals[section]).tolist() if len(section) else ():
@@ -98,7 +98,7 @@ def plan_fronts(
             new = within % form.FRONT_ENTRIES == 0
             block = np.cumsum(new) - 1
             ranges = _ranges(entry, entries, width, predicates)
-            found.append(Front(some, width, _attributes(block, ranges)[0]))
+            found.append(Prefilter(some, width, _attributes(block, ranges)[0]))
     return found
 
 
@@ -142,7 +142,7 @@ def _attributes(group: I8, ranges: _Ranges) -> tuple[I8, Bools]:
     return chosen, has
 
 
-def _sort(section: I8, shares: Shares, entries: Entries, width: int, predicates: Predicates) -> None:
+def _sort(section: I8, shares: SectionEntries, entries: Entries, width: int, predicates: Predicates) -> None:
     """Bring the entries of sections with several blocks into the order of the attributes that they have."""
     section = section[shares.size[section] > form.FRONT_ENTRIES]
     if not len(section):
@@ -155,8 +155,8 @@ def _sort(section: I8, shares: Shares, entries: Entries, width: int, predicates:
     shares.order[np.repeat(shares.begin[section], shares.size[section]) + within] = entry[order]
 
 
-def write_fronts(
-    out: I4, at: I8, fronts: list[Front], shares: Shares, entries: Entries, predicates: Predicates
+def write_prefilters(
+    out: I4, at: I8, fronts: list[Prefilter], shares: SectionEntries, entries: Entries, predicates: Predicates
 ) -> None:
     """Write fronts, rows and targets of their sections from words `at` on."""
     shift = form.code_shifts(predicates.label_count).astype(np.int64)

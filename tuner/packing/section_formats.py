@@ -15,7 +15,7 @@ from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools, Entries, distinct_of, shape_counts
 from pubsub_cluster.tuner.model.predicates import FLAG_COLUMN, INTERVAL_COLUMN, Predicates
 from pubsub_cluster.tuner.packing.columns import (
-    Shares,
+    SectionEntries,
     UniformColumn,
     narrow_sections,
     plan_uniform,
@@ -23,7 +23,7 @@ from pubsub_cluster.tuner.packing.columns import (
     uniform_counts,
     without,
 )
-from pubsub_cluster.tuner.packing.prefilters import Front, choose_fronts, plan_fronts
+from pubsub_cluster.tuner.packing.prefilters import Prefilter, choose_prefilters, plan_prefilters
 
 SORTED_ENTRIES_MIN = 32
 """Smaller groups keep the order of their rows."""
@@ -32,7 +32,7 @@ RUN_BESIDE_RANGES = 8
 """Mean length of runs from which they are better than uniform columns."""
 
 
-class Form(NamedTuple):
+class SectionFormats(NamedTuple):
     """The form of every section: `counts` are flag, uniform, interval and test columns, as in the head."""
 
     counts: tuple[I8, I8, I8, I8]
@@ -45,7 +45,7 @@ class Form(NamedTuple):
     first_literal: I4
     run_count: I8
     is_front: Bools
-    fronts: list[Front]
+    fronts: list[Prefilter]
 
     @property
     def is_long(self) -> Bools:
@@ -74,7 +74,7 @@ class Form(NamedTuple):
         return np.asarray(np.where(self.is_front, fronts, columns))
 
 
-def plan_forms(entries: Entries, shares: Shares, predicates: Predicates, key: I8) -> Form:
+def plan_formats(entries: Entries, shares: SectionEntries, predicates: Predicates, key: I8) -> SectionFormats:
     """Decide on the form of every section; `key` is that of each."""
     shape = entries.shape[shares.order[shares.begin]]
     flags, intervals, tests = shape_counts(shape)
@@ -85,17 +85,17 @@ def plan_forms(entries: Entries, shares: Shares, predicates: Predicates, key: I8
     count, words = uniform_counts(uniform, len(shape))
     is_narrow = narrow_sections(shares, residual, first_range, intervals, predicates)
     is_front = (flags == 0) & (tests == 0) & (run_count == 0) & is_narrow
-    is_front = choose_fronts(is_front, intervals, count, shares.size, key)
+    is_front = choose_prefilters(is_front, intervals, count, shares.size, key)
     if is_front.any():
         uniform = without(uniform, is_front)
         count, words = uniform_counts(uniform, len(shape))
-    fronts = plan_fronts(np.flatnonzero(is_front), shares, entries, intervals, predicates)
+    fronts = plan_prefilters(np.flatnonzero(is_front), shares, entries, intervals, predicates)
     sort_by_first(shares, uniform, residual, first_range, predicates.test)
     from_intervals = np.minimum(count, intervals)
     intervals = intervals - from_intervals
     counts = flags, count, intervals, tests - (count - from_intervals)
     is_narrow &= intervals > 0
-    return Form(
+    return SectionFormats(
         counts,
         shares.size,
         shape,
@@ -111,7 +111,7 @@ def plan_forms(entries: Entries, shares: Shares, predicates: Predicates, key: I8
 
 
 def _runs(
-    entries: Entries, shares: Shares, counts: tuple[I8, I8, I8], predicates: Predicates
+    entries: Entries, shares: SectionEntries, counts: tuple[I8, I8, I8], predicates: Predicates
 ) -> tuple[I4, I8]:
     """Return the first literal of every entry (0: none), and the runs of each section; 0 without runs.
 
@@ -162,7 +162,7 @@ def write_runs(out: I4, at: I8, run_count: I8, literal: I4, begin: I8, size: I8)
 
 
 def write_columns(
-    out: I4, at: I8, form_of: Form, shares: Shares, entries: Entries, predicates: Predicates
+    out: I4, at: I8, form_of: SectionFormats, shares: SectionEntries, entries: Entries, predicates: Predicates
 ) -> None:
     """Write the other columns and the targets of all sections, form by form."""
     shapes = distinct_of(form_of.shape)

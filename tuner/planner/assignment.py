@@ -1,7 +1,7 @@
-"""Where clauses go under a configuration, and what that is expected to cost, table by table.
+"""Assigns clauses to the tables of a configuration by expected cost.
 
-Tables are modelled on a sample of the clauses (`Sampled`), which the greedy uses too; then every clause is
-given to its best place, block by block, so that memory stays bounded (RR-4089, section 3.2.1).
+Tables are modelled on a `ClauseSample`, which the greedy algorithm shares. Every clause then goes to its
+cheapest table or slot, in blocks to bound memory (RR-4089, section 3.2.1).
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from pubsub_cluster.tuner.model.configuration import (
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.model.slices import find_cells
 from pubsub_cluster.tuner.planner.cost import (
+    AccessCosts,
     Block,
     Fit,
     TableModel,
-    Ways,
-    find_ways_in,
+    find_access_costs,
     fit_table,
     least_slot_nu,
     make_block,
@@ -39,7 +39,7 @@ from pubsub_cluster.tuner.planner.cost import (
 
 SAMPLE_CLAUSES, SAMPLE_LITERALS = 40_000, 400_000
 BLOCK_CLAUSES_MAX = 1 << 18
-MATRIX_ITEMS_MAX, WAYS_LEAST = 1 << 23, 128
+MATRIX_ITEMS_MAX, PARTS_MIN = 1 << 23, 128
 PRIOR_EVENTS = 20.0
 """Weight of independence against the event sample where joint frequencies are estimated."""
 
@@ -47,13 +47,13 @@ TIE = 1e-6
 """Relative difference of costs below which two places are equally good."""
 
 
-class Sampled(NamedTuple):
+class ClauseSample(NamedTuple):
     """A sample of clauses laid out against all ways that are considered.
 
     Attributes
     ----------
     problem : Problem
-    ways : Ways
+    ways : AccessCosts
     slices : tuple of tuples of int
         As in `Configuration.slice_first_label`.
     block : Block
@@ -71,7 +71,7 @@ class Sampled(NamedTuple):
     """
 
     problem: Problem
-    ways: Ways
+    ways: AccessCosts
     slices: tuple[tuple[int, ...], ...]
     block: Block
     row_of: dict[int, int]
@@ -95,7 +95,7 @@ def sample_clauses(
     clause_count_max: int = SAMPLE_CLAUSES,
     literal_count_max: int = SAMPLE_LITERALS,
     seed: int = 0,
-) -> Sampled:
+) -> ClauseSample:
     """Sample clauses; all of them when they are few.
 
     Half of the sample is drawn evenly, half in proportion to what clauses cost in their slots: few dear
@@ -110,7 +110,7 @@ def sample_clauses(
     """
     count = problem.clause_count
     clause_count_max = min(clause_count_max, literal_count_max * count // max(len(problem.literal), 1) + 1)
-    ways = find_ways_in(problem, find_cells(problem, slices))
+    ways = find_access_costs(problem, find_cells(problem, slices))
     clause, weight = np.arange(count), np.ones(count)
     if count > clause_count_max:
         chance = _inclusion(least_slot_nu(problem, ways), clause_count_max)
@@ -119,12 +119,12 @@ def sample_clauses(
     weight *= problem.weight
     shapes = shape_count(problem, ways, weight, clause)
     slot_share = slot_reach(problem, weight, clause, shapes)
-    rows = ways_used(problem, ways, clause) if wanted is None else list(wanted)
+    rows = parts_used(problem, ways, clause) if wanted is None else list(wanted)
     block = make_block(problem, ways, clause, rows, constants, slot_share)
     distinct = np.array([_distinct(problem, ways, block, weight, at) for at in enumerate(rows)])
     row_of = {way: row for row, way in enumerate(rows)}
     radix = _radices(problem, slices)[rows]
-    return Sampled(problem, ways, slices, block, row_of, distinct, radix, weight, slot_share, shapes)
+    return ClauseSample(problem, ways, slices, block, row_of, distinct, radix, weight, slot_share, shapes)
 
 
 def _inclusion(cost: F8, wanted: int) -> F8:
@@ -133,9 +133,9 @@ def _inclusion(cost: F8, wanted: int) -> F8:
     return np.asarray(np.minimum(even + 0.5 * wanted * cost / max(float(cost.sum()), 1e-300), 1.0))
 
 
-def ways_used(problem: Problem, ways: Ways, clause: I8) -> list[int]:
+def parts_used(problem: Problem, ways: AccessCosts, clause: I8) -> list[int]:
     """Return the ways that positive literals of these clauses have, the most frequent ones."""
-    count_max = max(MATRIX_ITEMS_MAX // max(len(clause), 1), WAYS_LEAST)
+    count_max = max(MATRIX_ITEMS_MAX // max(len(clause), 1), PARTS_MIN)
     count = np.diff(problem.clause_start)[clause]
     literal = problem.literal[expand_slices(problem.clause_start[clause], count)]
     predicate = literal[(literal & 1) == 0] >> 1
@@ -157,7 +157,9 @@ def _radices(problem: Problem, slices: tuple[tuple[int, ...], ...]) -> F8:
     return radix
 
 
-def _distinct(problem: Problem, ways: Ways, block: Block, weight: F8, row_and_way: tuple[int, int]) -> float:
+def _distinct(
+    problem: Problem, ways: AccessCosts, block: Block, weight: F8, row_and_way: tuple[int, int]
+) -> float:
     """Estimate the number of keys from how often two clauses share one (exact for even distributions)."""
     row, way = row_and_way
     column = np.flatnonzero(block.nu[row])
@@ -174,7 +176,7 @@ def _distinct(problem: Problem, ways: Ways, block: Block, weight: F8, row_and_wa
     return max(seen, all_pairs / pairs) if pairs > 1e-6 * all_pairs else max(seen * len(column), 1.0)
 
 
-def model_table(sampled: Sampled, schema: TableSchema, fit: Fit, constants: CostConstants) -> TableModel:
+def model_table(sampled: ClauseSample, schema: TableSchema, fit: Fit, constants: CostConstants) -> TableModel:
     """Work out what a table costs apart from its clauses, and how its clauses share clusters."""
     problem = sampled.problem
     attributes = list(schema.attributes)
@@ -233,7 +235,7 @@ def assign_clauses(
 
 def place_block(
     block: Block,
-    sampled: Sampled,
+    sampled: ClauseSample,
     tables: Sequence[TableSchema],
     models: Sequence[TableModel],
     constants: CostConstants,
@@ -260,7 +262,7 @@ def place_block(
 
 
 def _members(
-    problem: Problem, block: Block, sampled: Sampled, tables: Sequence[TableSchema], table_of: I4
+    problem: Problem, block: Block, sampled: ClauseSample, tables: Sequence[TableSchema], table_of: I4
 ) -> list[TableMembers]:
     """Return the members among a block's clauses, table by table."""
     order = np.argsort(table_of, kind="stable")

@@ -107,6 +107,6 @@ def checking(own: Residuals, load: Any, share: Any, constants: CostConstants) ->
 def _checking_mixed(own: Residuals, constants: CostConstants) -> F8:
     """Cost an entry whose residuals are checked until one fails, flags first."""
     further = np.minimum(np.maximum(own.left - 1.0, 0.0), own.tests_max)
-    is_dear = (own.flags < 0.5) & (own.left > 0.5)
-    per_test = np.where(is_dear, constants.interval_ns, 0.0)
+    is_expensive = (own.flags < 0.5) & (own.left > 0.5)
+    per_test = np.where(is_expensive, constants.interval_ns, 0.0)
     return np.asarray(constants.entry_ns + per_test + (constants.residual_ns + per_test) * further)

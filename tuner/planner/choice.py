@@ -12,7 +12,7 @@ import numpy as np
 
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.shm.index.code_space import CodeSpaces
-from pubsub_cluster.tuner.model.access import Ways
+from pubsub_cluster.tuner.model.access import AccessPaths
 from pubsub_cluster.tuner.model.configuration import Configuration, Problem
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.model.predicates import FLAG_COLUMN, Predicates
@@ -30,7 +30,7 @@ def choose_tables(
     clauses: Callable[[I8], Clauses],
     spaces: CodeSpaces,
     predicates: Predicates,
-    ways: Ways,
+    ways: AccessPaths,
     statistics: LabelStatistics,
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
@@ -66,7 +66,11 @@ def choose_tables(
 
 
 def make_problem(
-    clauses: Clauses, spaces: CodeSpaces, predicates: Predicates, ways: Ways, statistics: LabelStatistics
+    clauses: Clauses,
+    spaces: CodeSpaces,
+    predicates: Predicates,
+    ways: AccessPaths,
+    statistics: LabelStatistics,
 ) -> Problem:
     """Return the greedy's view of some clauses."""
     is_interval = (predicates.attribute >= 0) & (predicates.reference < 0) & ~predicates.is_impossible

@@ -37,7 +37,7 @@ _ATOM_SALT, _WAY_SALT, _SIZE_SALT, _SCHEMA_SALT = 1, 2, 3, 4
 _PAD = np.iinfo(np.int64).max
 
 
-class Places(NamedTuple):
+class Placements(NamedTuple):
     """Where some subscriptions would lie.
 
     Attributes
@@ -53,9 +53,9 @@ class Places(NamedTuple):
     columns: I2
     nu: F8
 
-    def pick(self, rows: I8) -> Places:
+    def pick(self, rows: I8) -> Placements:
         """Return some of them."""
-        return Places(self.schema[rows], self.columns[rows], self.nu[rows])
+        return Placements(self.schema[rows], self.columns[rows], self.nu[rows])
 
 
 class Clustering:
@@ -173,7 +173,7 @@ class Clustering:
         """Return the probability of each one's present access predicate."""
         return self.cluster_nu[self.cluster[numbers]]
 
-    def best(self, numbers: I8, without: I4 | None = None) -> Places:
+    def best(self, numbers: I8, without: I4 | None = None) -> Placements:
         """Return for each subscription the table, or slot, of its greatest benefit: that of the least nu.
 
         Of equally good ones the earliest: a slot, else the table made first.
@@ -202,14 +202,14 @@ class Clustering:
             better = chance < nu[rows] * BETTER
             rows = rows[better]
             nu[rows], schema[rows], columns[rows] = chance[better], table, mine[rows]
-        return Places(schema, columns, nu)
+        return Placements(schema, columns, nu)
 
-    def places_in(self, numbers: I8, schema: int) -> tuple[I8, Places]:
+    def places_in(self, numbers: I8, schema: int) -> tuple[I8, Placements]:
         """Return which of some subscriptions a table could hold, and where they would lie."""
         mine = self._columns[schema][self.pattern[numbers]]
         kept = np.flatnonzero(mine)
         nu = product(self.atom_nu[self.atom[numbers[kept]]], mine[kept])
-        return numbers[kept], Places(np.full(len(kept), schema, np.int32), mine[kept], nu)
+        return numbers[kept], Placements(np.full(len(kept), schema, np.int32), mine[kept], nu)
 
     def insert(self, start: I8, atom: I4, size: I4) -> I8:
         """Add subscriptions, each to the table of its greatest benefit; return their numbers.
@@ -238,7 +238,7 @@ class Clustering:
         self.cluster[numbers] = FREE
         self._free.append(np.asarray(numbers, np.int64))
 
-    def move(self, numbers: I8, places: Places) -> None:
+    def move(self, numbers: I8, places: Placements) -> None:
         """Put subscriptions into other clusters."""
         self._leave(numbers)
         atom, size = self.atom[numbers], self.size[numbers]

@@ -31,7 +31,7 @@ INLINE_MIN, INLINE_WORDS = 256, 3
 """As in `tuner.model.predicates`."""
 
 
-class Ways(NamedTuple):
+class AccessCosts(NamedTuple):
     """Nu and kind of every predicate's ways in.
 
     Attributes
@@ -148,7 +148,7 @@ def schema_rows(schema: TableSchema) -> list[int]:
     return [2 * attribute + cell for attribute, cell in zip(*schema, strict=True)]
 
 
-def find_ways_in(problem: Problem, cells: Cells) -> Ways:
+def find_access_costs(problem: Problem, cells: Cells) -> AccessCosts:
     """Return the ways of every predicate."""
     probability = np.maximum(problem.predicate_probability, NU_LEAST)
     attribute = problem.predicate_attribute
@@ -157,7 +157,7 @@ def find_ways_in(problem: Problem, cells: Cells) -> Ways:
     by_label = (attribute >= 0) & (spread >= 1) & (spread <= COPIES_MAX) & is_possible
     present = np.append(problem.present, 1.0)[attribute]
     implies = by_label | (attribute < 0)
-    return Ways(
+    return AccessCosts(
         np.stack((np.where(by_label, probability, 0.0), cells.probability)),
         np.clip(spread, 1, COPIES_MAX).astype(np.uint8),
         cells.cell,
@@ -176,7 +176,7 @@ def _residual_words(problem: Problem) -> U1:
     return np.where(is_interval & (times[attribute] >= INLINE_MIN), INLINE_WORDS, 1).astype(np.uint8)
 
 
-def least_slot_nu(problem: Problem, ways: Ways) -> F8:
+def least_slot_nu(problem: Problem, ways: AccessCosts) -> F8:
     """Return nu of the best slot of every clause, 1 where it has none."""
     nu = np.where(problem.literal & 1, 1.0, ways.slot_nu[problem.literal >> 1])
     least = np.ones(problem.clause_count)
@@ -186,7 +186,7 @@ def least_slot_nu(problem: Problem, ways: Ways) -> F8:
     return least
 
 
-def shape_count(problem: Problem, ways: Ways, weight: F8, clause: I8) -> float:
+def shape_count(problem: Problem, ways: AccessCosts, weight: F8, clause: I8) -> float:
     """Return into how many clusters of like clauses a set of clauses falls, as if evenly spread.
 
     A cluster holds clauses with equally many residuals of each sort.
@@ -219,7 +219,12 @@ def slot_reach(problem: Problem, weight: F8, clause: I8, shapes: float = 1.0) ->
 
 
 def make_block(
-    problem: Problem, ways: Ways, clause: I8, rows: Sequence[int], constants: CostConstants, slot_share: F8
+    problem: Problem,
+    ways: AccessCosts,
+    clause: I8,
+    rows: Sequence[int],
+    constants: CostConstants,
+    slot_share: F8,
 ) -> Block:
     """Lay clauses out against `rows` of ways."""
     count = np.diff(problem.clause_start)[clause]
@@ -282,7 +287,7 @@ def _write_least(
     nu: F4,
     at_literal: I4,
     copies: U1 | None,
-    ways: Ways,
+    ways: AccessCosts,
     row: I4,
     column: I8,
     predicate: I4,

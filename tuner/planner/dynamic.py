@@ -28,9 +28,9 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.messages import Thresholds
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.planner.clustering import BETTER, Clustering, Places
+from pubsub_cluster.tuner.planner.clustering import BETTER, Clustering, Placements
 from pubsub_cluster.tuner.planner.reparation import Reparation
-from pubsub_cluster.tuner.planner.thresholds import EXCESS_SHARE, KEEP_SHARE, Prices
+from pubsub_cluster.tuner.planner.thresholds import EXCESS_SHARE, KEEP_SHARE, TablePrices
 
 CREATED, REMOVED, REDISTRIBUTED = "table created", "table removed", "redistributed"
 SAMPLE_PER_TABLE = 1_024
@@ -103,7 +103,7 @@ class DynamicClustering:
         thresholds: Thresholds | None = None,
     ) -> None:
         self.clustering = clustering
-        self._prices = Prices(constants)
+        self._prices = TablePrices(constants)
         self._thresholds = thresholds or Thresholds()
         self._reparation = Reparation(clustering)
         self._candidate: Bools = np.zeros(0, bool)
@@ -146,7 +146,7 @@ class DynamicClustering:
         """
         self.clustering.set_statistics(atom_way, atom_nu, present)
         if constants is not None:
-            self._prices = Prices(constants)
+            self._prices = TablePrices(constants)
         self._reparation.clear()
         self._candidate[:] = False
         self._epoch += 1
@@ -161,15 +161,15 @@ class DynamicClustering:
 
     def maintain(self) -> list[Decision]:
         """Run both phases; return what was decided, in order."""
-        books = self.clustering
+        clustering = self.clustering
         decisions = self._redistribute(self.in_excess())
         while (losing := self._table_to_remove()) is not None:
             table, figures = losing
-            numbers = books.drop_table(table)
+            numbers = clustering.drop_table(table)
             self._lost.clear()
-            moved = self._move(numbers, books.best(numbers))
-            decisions.append(Decision(REMOVED, books.ways(table), figures, *moved))
-            received = np.zeros(len(books.cluster_count), bool)
+            moved = self._move(numbers, clustering.best(numbers))
+            decisions.append(Decision(REMOVED, clustering.ways(table), figures, *moved))
+            received = np.zeros(len(clustering.cluster_count), bool)
             received[moved[2]] = True
             decisions += self._redistribute(self.in_excess() & received)
         self._update_candidates()
@@ -183,19 +183,19 @@ class DynamicClustering:
 
     def margin_max(self) -> F8:
         """Return the threshold of every schema (float64[S]): BMmax for its clusters."""
-        books = self.clustering
+        clustering = self.clustering
         if self._thresholds.bm_max is not None:
-            return np.full(len(books.schema_count), self._thresholds.bm_max)
-        filled = books.cluster_schema[books.cluster_count > 0]
-        count = np.bincount(filled, minlength=len(books.schema_count))
-        price = self._prices.next_table(books, books.schema_way)
+            return np.full(len(clustering.schema_count), self._thresholds.bm_max)
+        filled = clustering.cluster_schema[clustering.cluster_count > 0]
+        count = np.bincount(filled, minlength=len(clustering.schema_count))
+        price = self._prices.next_table(clustering, clustering.schema_way)
         return np.asarray(EXCESS_SHARE * price / np.maximum(count, 1))
 
     def in_excess(self) -> Bools:
         """Return which clusters are in situation 1 (bool[C])."""
-        books = self.clustering
+        clustering = self.clustering
         margin = self.margin()
-        return np.asarray((margin > 0.0) & (margin >= self.margin_max()[books.cluster_schema]))
+        return np.asarray((margin > 0.0) & (margin >= self.margin_max()[clustering.cluster_schema]))
 
     def power(self, schema: int) -> int:
         """Return RP of a candidate table for the clusters to be repaired."""
@@ -204,28 +204,28 @@ class DynamicClustering:
     @property
     def to_repair(self) -> Bools:
         """Clusters that no existing table can relieve (bool[C])."""
-        self._make_room()
+        self._grow_columns()
         return self._candidate.copy()
 
     def _redistribute(self, excess: Bools) -> list[Decision]:
         """Move everybody in these clusters to the best place, and so on with those that receive too many."""
-        books = self.clustering
+        clustering = self.clustering
         all_moved = []
         first_margin = float(self.margin()[excess].sum()) if excess.any() else 0.0
         while True:
-            self._make_room()
+            self._grow_columns()
             excess = excess & (self._settled[: len(excess)] != self._epoch)
             if not excess.any():
                 break
             self._settled[: len(excess)][excess] = self._epoch
-            numbers = books.members(_padded(excess, len(books.cluster_count)))
-            places = books.best(numbers)
-            better = np.flatnonzero(places.nu < books.nu_of(numbers) * BETTER)
+            numbers = clustering.members(_padded(excess, len(clustering.cluster_count)))
+            places = clustering.best(numbers)
+            better = np.flatnonzero(places.nu < clustering.nu_of(numbers) * BETTER)
             if not len(better):
                 break
             moved = self._move(numbers[better], places.pick(better))
             all_moved.append(moved)
-            received = np.zeros(len(books.cluster_count), bool)
+            received = np.zeros(len(clustering.cluster_count), bool)
             received[moved[2]] = True
             excess = self.in_excess() & received
         if not all_moved:
@@ -233,30 +233,30 @@ class DynamicClustering:
         numbers, left, entered = (np.unique(np.concatenate(part)) for part in zip(*all_moved, strict=True))
         figures = {
             "margin": first_margin,
-            "margin_max": float(self.margin_max()[books.cluster_schema[left]].min()),
+            "margin_max": float(self.margin_max()[clustering.cluster_schema[left]].min()),
         }
         return [Decision(REDISTRIBUTED, (), figures, numbers, left, entered)]
 
-    def _move(self, numbers: I8, places: Places) -> tuple[I8, I4, I4]:
+    def _move(self, numbers: I8, places: Placements) -> tuple[I8, I4, I4]:
         """Move subscriptions; return them with the clusters that they left and that they are in."""
-        books = self.clustering
-        left = np.unique(books.cluster[numbers])
+        clustering = self.clustering
+        left = np.unique(clustering.cluster[numbers])
         self._count(numbers, -1)
-        books.move(numbers, places)
+        clustering.move(numbers, places)
         self._count(numbers, 1)
-        return numbers, left, np.unique(books.cluster[numbers])
+        return numbers, left, np.unique(clustering.cluster[numbers])
 
     def _count(self, numbers: I8, sign: int) -> None:
         """Count who comes and goes; add to reparation powers what lies in clusters to be repaired."""
-        self._make_room()
-        books = self.clustering
-        schema = books.cluster_schema[books.cluster[numbers]]
+        self._grow_columns()
+        clustering = self.clustering
+        schema = clustering.cluster_schema[clustering.cluster[numbers]]
         self._changes += np.bincount(schema, minlength=len(self._changes))
         mine = numbers[self._candidate[self.clustering.cluster[numbers]]]
         if len(mine):
             self._reparation.add(mine, sign)
 
-    def _make_room(self) -> None:
+    def _grow_columns(self) -> None:
         count = len(self.clustering.cluster_count)
         self._candidate = _padded(self._candidate, count)
         self._settled = np.append(self._settled, np.zeros(count - len(self._settled), np.int64))
@@ -265,7 +265,7 @@ class DynamicClustering:
 
     def _update_candidates(self) -> None:
         """Let clusters in situation 1 be candidates for repair, and no others."""
-        self._make_room()
+        self._grow_columns()
         excess = self.in_excess()
         joined, gone = excess & ~self._candidate, self._candidate & ~excess
         if gone.any():
@@ -276,11 +276,11 @@ class DynamicClustering:
 
     def _table_to_remove(self) -> tuple[int, dict[str, float]] | None:
         """Return the table that is furthest below Bmin (situation 2), with its figures."""
-        books, worst = self.clustering, None
+        clustering, worst = self.clustering, None
         least = 1.0
         margins = self._losses() if self._thresholds.b_min is None else {}
-        for table in books.tables:
-            benefit = int(books.schema_count[table])
+        for table in clustering.tables:
+            benefit = int(clustering.schema_count[table])
             figures = {"benefit": float(benefit)}
             if self._thresholds.b_min is not None:
                 b_min = self._thresholds.b_min
@@ -298,50 +298,50 @@ class DynamicClustering:
 
     def _losses(self) -> dict[int, tuple[float, float]]:
         """Return per table the mean of what its subscriptions would lose without it, and of their nu."""
-        books = self.clustering
-        count = books.schema_count
+        clustering = self.clustering
+        count = clustering.schema_count
         stale = [
             table
-            for table in books.tables
+            for table in clustering.tables
             if count[table]
             and (table not in self._lost or self._changes[table] * CHANGE_SHARE > count[table])
         ]
         if stale:
             is_stale = np.zeros(len(count), bool)
             is_stale[stale] = True
-            numbers = books.members(is_stale[books.cluster_schema])
-            schema = books.cluster_schema[books.cluster[numbers]]
+            numbers = clustering.members(is_stale[clustering.cluster_schema])
+            schema = clustering.cluster_schema[clustering.cluster[numbers]]
             order = np.argsort(schema.astype(np.int16 if len(count) < 1 << 15 else np.int32), kind="stable")
             ordered = schema[order]
             begin = np.cumsum(np.append(0, np.bincount(ordered, minlength=len(count))[:-1]))
             step = np.maximum(count // SAMPLE_PER_TABLE, 1)
             picked = order[(np.arange(len(order)) - begin[ordered]) % step[ordered] == 0]
             numbers, schema = numbers[picked], schema[picked]
-            nu = books.nu_of(numbers)
-            loss = np.maximum(books.best(numbers, without=schema).nu - nu, 0.0)
+            nu = clustering.nu_of(numbers)
+            loss = np.maximum(clustering.best(numbers, without=schema).nu - nu, 0.0)
             held = np.maximum(np.bincount(schema, minlength=len(count)), 1)
             mean_loss = np.bincount(schema, loss, len(count)) / held
             mean_nu = np.bincount(schema, nu, len(count)) / held
             for table in stale:
                 self._lost[table] = float(mean_loss[table]), float(mean_nu[table])
             self._changes[stale] = 0
-        return {table: self._lost[table] for table in books.tables if table in self._lost}
+        return {table: self._lost[table] for table in clustering.tables if table in self._lost}
 
     def _price(self, schemas: I8, nu_sum: F8) -> F8:
-        books = self.clustering
+        clustering = self.clustering
         return np.asarray(
-            self._prices.probing(books, books.schema_way[schemas]) + self._prices.finding(nu_sum)
+            self._prices.probing(clustering, clustering.schema_way[schemas]) + self._prices.finding(nu_sum)
         )
 
     def _table_to_create(self) -> tuple[int, dict[str, float]] | None:
         """Return the candidate in situation 3 that saves most, with its figures."""
-        books, sums, set_ = self.clustering, self._reparation, self._thresholds
+        clustering, sums, set_ = self.clustering, self._reparation, self._thresholds
         could = np.flatnonzero(sums.mover_count > 0)
-        ways = books.schema_way[could]
+        ways = clustering.schema_way[could]
         size = (ways >= 0).sum(axis=1)
         is_slot = (size == 0) | ((size == 1) & (ways[:, 0] % 2 == 0))
         twice = ((ways[:, 1:] >= 0) & (ways[:, 1:] >> 1 == ways[:, :-1] >> 1)).any(axis=1)
-        could = could[~(is_slot | twice | np.isin(could, books.tables))]
+        could = could[~(is_slot | twice | np.isin(could, clustering.tables))]
         if not len(could):
             return None
         saved, power, movers = sums.saved[could], sums.power[could], sums.mover_count[could]
@@ -364,18 +364,18 @@ class DynamicClustering:
 
     def _create(self, schema: int, figures: dict[str, float]) -> Decision:
         """Make a table and move to it what is better off there, of the clusters to be repaired."""
-        books = self.clustering
-        books.add_table(schema)
+        clustering = self.clustering
+        clustering.add_table(schema)
         candidates = np.flatnonzero(self._candidate)
         settled = self._settled[candidates] == self._epoch
-        numbers, places = books.places_in(books.members(self._candidate), schema)
-        better = np.flatnonzero(places.nu < books.nu_of(numbers) * BETTER)
+        numbers, places = clustering.places_in(clustering.members(self._candidate), schema)
+        better = np.flatnonzero(places.nu < clustering.nu_of(numbers) * BETTER)
         moved = self._move(numbers[better], places.pick(better))
         self._epoch += 1
         self._settled[candidates[settled]] = self._epoch  # all who are better off in the new table are there
         self._lost.clear()
         self._update_candidates()
-        return Decision(CREATED, books.ways(schema), figures, *moved)
+        return Decision(CREATED, clustering.ways(schema), figures, *moved)
 
 
 def _padded(column: Bools, count: int) -> Bools:

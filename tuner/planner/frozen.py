@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from pubsub_cluster.tuner.messages import FrozenTable
 from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL, Configuration, TableSchema
 from pubsub_cluster.tuner.model.slices import equal_slices
-from pubsub_cluster.tuner.model.work import Work
+from pubsub_cluster.tuner.model.work import BuildInput
 
 
-def frozen_configuration(frozen: Iterable[FrozenTable], work: Work) -> Configuration:
+def frozen_configuration(frozen: Iterable[FrozenTable], work: BuildInput) -> Configuration:
     """Return the configuration of a layout whose tables were chosen for an earlier one.
 
     Schemas and numbers of slices stay; where slices begin follows the labels, which every layout numbers
@@ -20,7 +20,7 @@ def frozen_configuration(frozen: Iterable[FrozenTable], work: Work) -> Configura
     Parameters
     ----------
     frozen : iterable of FrozenTable
-    work : Work
+    work : BuildInput
         What the layout is of.
     """
     layout = {name: number for number, name in enumerate(work.attribute_names)}

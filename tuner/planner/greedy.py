@@ -28,9 +28,15 @@ from pubsub_cluster.tuner.model.configuration import (
 )
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.model.slices import choose_slices
-from pubsub_cluster.tuner.planner.assignment import SAMPLE_CLAUSES, Sampled, model_table, sample_clauses
+from pubsub_cluster.tuner.planner.assignment import SAMPLE_CLAUSES, ClauseSample, model_table, sample_clauses
 from pubsub_cluster.tuner.planner.cost import checking_of, fit_table, schema_rows, table_cost
-from pubsub_cluster.tuner.planner.valuation import WORD_BYTES, Chosen, Value, all_groups, table_bytes
+from pubsub_cluster.tuner.planner.valuation import (
+    WORD_BYTES,
+    ChosenTable,
+    TableValue,
+    all_groups,
+    table_bytes,
+)
 
 GROUPS_MAX = 1_000
 """GA is taken whole up to this many sets of ways."""
@@ -87,13 +93,13 @@ class Search:
 
     Parameters
     ----------
-    sampled : Sampled
+    sampled : ClauseSample
     constants : CostConstants
     max_bytes : int, optional
 
     Attributes
     ----------
-    chosen : list of Chosen
+    chosen : list of ChosenTable
     cost : float64[n]
         Of every sampled clause in its best place.
     size_bytes : float
@@ -102,7 +108,7 @@ class Search:
         Tables whose benefit was worked out, repeats included.
     """
 
-    def __init__(self, sampled: Sampled, constants: CostConstants, max_bytes: int | None = None) -> None:
+    def __init__(self, sampled: ClauseSample, constants: CostConstants, max_bytes: int | None = None) -> None:
         self._sampled, self._constants = sampled, constants
         self._max_bytes = np.inf if max_bytes is None else float(max_bytes)
         self._block, self._weight = sampled.block, sampled.weight
@@ -114,7 +120,7 @@ class Search:
         self._nearly = 1.0
         self._taken: set[TableSchema] = set()
         self.evaluated_count = 0
-        self.chosen: list[Chosen] = []
+        self.chosen: list[ChosenTable] = []
         self._place()
 
     @property
@@ -150,7 +156,7 @@ class Search:
         self._place()
         return self.total_cost
 
-    def evaluate(self, schema: TableSchema) -> tuple[Value, Chosen] | None:
+    def evaluate(self, schema: TableSchema) -> tuple[TableValue, ChosenTable] | None:
         """Work out what adding a table brings; None when no clause could be in it."""
         rows = self._sampled.rows(schema)
         if rows is None:
@@ -171,7 +177,7 @@ class Search:
         moved_bytes = WORD_BYTES * float((words - self._words[column]) @ weight)
         entries = float(fit.copies[moves] @ weight)
         added = moved_bytes + table_bytes(entries, model.key_count, model.radix)
-        return Value(benefit, added), Chosen(schema, model, fit, cost)
+        return TableValue(benefit, added), ChosenTable(schema, model, fit, cost)
 
     def _place(self) -> None:
         """Put every clause into its best place."""
@@ -182,7 +188,7 @@ class Search:
             self._move(number, table)
         self.size_bytes = self._size()
 
-    def _move(self, number: int, table: Chosen) -> None:
+    def _move(self, number: int, table: ChosenTable) -> None:
         better = table.cost < self.cost[table.fit.column]
         column = table.fit.column[better]
         self.cost[column] = table.cost[better]
@@ -259,7 +265,7 @@ class Search:
             added = WORD_BYTES * float(words[at])
             added += table_bytes(float(entries[at]), float(key_count[at]), float(radix[at]))
             benefit = float(gained[at]) - self._least_overhead(schema)
-            self._push(Value(benefit, added), schema, -1)
+            self._push(TableValue(benefit, added), schema, -1)
 
     def _least_overhead(self, schema: TableSchema) -> float:
         """Return a table's overhead as if its attributes were independent and had one value."""
@@ -284,7 +290,7 @@ class Search:
         if schema is not None and (found := self.evaluate(schema)) is not None:
             self._push(found[0], schema, len(self.chosen))
 
-    def _push(self, value: Value, schema: TableSchema, stamp: int) -> None:
+    def _push(self, value: TableValue, schema: TableSchema, stamp: int) -> None:
         """Queue a schema; `stamp`: how many tables there were when it was valued, -1 for an estimate."""
         if value.benefit > 0.0:
             item = (-value.per_space, -value.benefit, next(self._number), stamp, schema)
@@ -315,7 +321,7 @@ class Search:
                 added, looked_at, best = added + 1, 0, None
         return added
 
-    def _add(self, value: Value, table: Chosen) -> bool:
+    def _add(self, value: TableValue, table: ChosenTable) -> bool:
         """Add a table if it has a benefit and fits."""
         self._taken.add(table.schema)
         if value.benefit <= 0.0 or self.size_bytes + value.added_bytes > self._max_bytes:
@@ -327,7 +333,7 @@ class Search:
             self._offer_extensions(schema_rows(table.schema), table.fit.column, table.fit.nu)
         return True
 
-    def _is_first(self, value: Value) -> bool:
+    def _is_first(self, value: TableValue) -> bool:
         """Say whether a value is as good as any that the queue may still hold."""
         if value.benefit <= 0.0 or not self._queue:
             return value.benefit > 0.0

@@ -32,8 +32,8 @@ from pubsub_cluster.tuner.model.configuration import (
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.model.predicates import SPREAD_MAX
 from pubsub_cluster.tuner.model.source import BLOCK_CLAUSES, gather
-from pubsub_cluster.tuner.model.tables import NOT_HERE, find_lookup, map_cells
-from pubsub_cluster.tuner.model.work import Work
+from pubsub_cluster.tuner.model.tables import NO_LOOKUP, find_lookup, map_cells
+from pubsub_cluster.tuner.model.work import BuildInput
 from pubsub_cluster.tuner.planner.choice import choose_tables
 from pubsub_cluster.tuner.planner.clustering import Clustering
 from pubsub_cluster.tuner.planner.dynamic import REDISTRIBUTED, Decision, DynamicClustering
@@ -50,7 +50,7 @@ SAMPLE_GROWTH = 2.0
 ROUNDS_MAX = 8
 """A new table's clusters may be in situation 1 themselves: as many rounds at most, the rest next time."""
 
-NEWS_SPREADS = 5.0
+DRIFT_SIGMAS = 5.0
 """Estimates from two samples that differ by fewer standard deviations do not make a table better or worse."""
 
 UNKNOWN = -1
@@ -126,12 +126,14 @@ class LiveTables:
         """Return the tables of the same catalogue, numbered anew when it had so many clauses."""
         return LiveTables(self.choice, clause_count - self._next)
 
-    def configure(self, work: Work, constants: CostConstants | None, max_bytes: int | None) -> Configuration:
+    def configure(
+        self, work: BuildInput, constants: CostConstants | None, max_bytes: int | None
+    ) -> Configuration:
         """Return the tables of the next layout.
 
         Parameters
         ----------
-        work : Work
+        work : BuildInput
             What the layout is of.
         constants : CostConstants, optional
             Measured on this machine.
@@ -158,7 +160,7 @@ class LiveTables:
         return chosen
 
     def _change(
-        self, work: Work, atoms: _Atoms, clause: I8, constants: CostConstants | None
+        self, work: BuildInput, atoms: _Atoms, clause: I8, constants: CostConstants | None
     ) -> Configuration:
         """Follow what has come and gone with the dynamic algorithm."""
         dynamic = self._follow(atoms, len(work.statistics.events), constants)
@@ -177,7 +179,7 @@ class LiveTables:
                 break
         return _configuration(dynamic.clustering, work)
 
-    def _why_greedy(self, work: Work, atoms: _Atoms, new_count: int) -> str:
+    def _why_greedy(self, work: BuildInput, atoms: _Atoms, new_count: int) -> str:
         count, sampled, choice = work.source.clause_count, len(work.statistics.events), self.choice
         if choice is None:
             return "no tables to start from"
@@ -191,12 +193,12 @@ class LiveTables:
             return ""
         if choice.new_count + new_count > STAYING_NEW_SHARE_MAX * count:
             return "many clauses are new"
-        if self._atoms is not None and _without_news(self._atoms, atoms, sampled) is None:
+        if self._atoms is not None and _merge_if_stable(self._atoms, atoms, sampled) is None:
             return "events have changed"
         return ""
 
     def _choose(
-        self, work: Work, atoms: _Atoms, constants: CostConstants | None, max_bytes: int | None
+        self, work: BuildInput, atoms: _Atoms, constants: CostConstants | None, max_bytes: int | None
     ) -> Configuration:
         """Let the greedy choose, and start from its choice next time."""
         self._dynamic, self._chosen, self.choice = None, None, None
@@ -210,7 +212,7 @@ class LiveTables:
         self._start_from(chosen, work, atoms)
         return chosen
 
-    def _stay(self, work: Work, atoms: _Atoms, new_count: int) -> Configuration:
+    def _stay(self, work: BuildInput, atoms: _Atoms, new_count: int) -> Configuration:
         """Keep the tables there are, by their names."""
         assert self.choice is not None
         chosen = frozen_configuration(self.choice.tables, work)
@@ -219,7 +221,7 @@ class LiveTables:
         self.choice = self.choice._replace(new_count=self.choice.new_count + new_count)
         return chosen
 
-    def _start_from(self, chosen: Configuration, work: Work, atoms: _Atoms) -> None:
+    def _start_from(self, chosen: Configuration, work: BuildInput, atoms: _Atoms) -> None:
         """Keep in mind what was chosen, in the catalogue's numbers, and by which estimates."""
         attribute = work.attribute_id.tolist()
         self._chosen = [tuple(2 * attribute[one] for one in schema.attributes) for schema in chosen.tables]
@@ -228,14 +230,14 @@ class LiveTables:
     def _follow(self, atoms: _Atoms, event_count: int, constants: CostConstants | None) -> DynamicClustering:
         """Return the clustering with present statistics; its columns are made when they are first needed."""
         if self._dynamic is None:
-            books = Clustering(atoms.way, atoms.nu, atoms.present)
+            clustering = Clustering(atoms.way, atoms.nu, atoms.present)
             for ways in self._chosen or []:
-                books.add_table(books.schema(ways))
-            self._dynamic = DynamicClustering(books, constants or DEFAULT_CONSTANTS, self.thresholds)
+                clustering.add_table(clustering.schema(ways))
+            self._dynamic = DynamicClustering(clustering, constants or DEFAULT_CONSTANTS, self.thresholds)
             self._number, self._atoms = np.zeros(0, np.int64), atoms
             return self._dynamic
         self._dynamic.thresholds = self.thresholds
-        same = None if self._atoms is None else _without_news(self._atoms, atoms, event_count)
+        same = None if self._atoms is None else _merge_if_stable(self._atoms, atoms, event_count)
         self._atoms = same or atoms
         known = (self._atoms.way, self._atoms.nu, self._atoms.present)
         if same is None:
@@ -244,7 +246,9 @@ class LiveTables:
             self._dynamic.add_atoms(*known)
         return self._dynamic
 
-    def _insert(self, dynamic: DynamicClustering, work: Work, atoms: _Atoms, picked: I8, clause: I8) -> None:
+    def _insert(
+        self, dynamic: DynamicClustering, work: BuildInput, atoms: _Atoms, picked: I8, clause: I8
+    ) -> None:
         """Insert picked clauses, block by block."""
         for first in range(0, len(picked), BLOCK_CLAUSES):
             block = picked[first : first + BLOCK_CLAUSES]
@@ -260,7 +264,7 @@ def _has_cells(chosen: Configuration) -> bool:
     return any(cell != BY_LABEL for schema in chosen.tables for cell in schema.cells)
 
 
-def _named(chosen: Configuration, work: Work) -> tuple[FrozenTable, ...]:
+def _named(chosen: Configuration, work: BuildInput) -> tuple[FrozenTable, ...]:
     """Return tables by the names of their attributes."""
     found = []
     for schema in chosen.tables:
@@ -271,22 +275,22 @@ def _named(chosen: Configuration, work: Work) -> tuple[FrozenTable, ...]:
     return tuple(found)
 
 
-def _without_news(before: _Atoms, now: _Atoms, event_count: int) -> _Atoms | None:
+def _merge_if_stable(before: _Atoms, now: _Atoms, event_count: int) -> _Atoms | None:
     """Return what was known, with new atoms, where nothing has changed by more than chance explains.
 
     Atoms that nobody has any more stay known: who leaves is taken off sums as he was added.
     """
 
-    def is_news(old: F8, new: F8) -> bool:
+    def has_drifted(old: F8, new: F8) -> bool:
         spread = np.sqrt(2.0 * np.maximum(old, new) / max(event_count, 1))
-        return bool((np.abs(new - old) > NEWS_SPREADS * spread).any())
+        return bool((np.abs(new - old) > DRIFT_SIGMAS * spread).any())
 
     count, attribute_count = len(before.nu), len(before.present)
     in_both = before.is_atom & now.is_atom[:count]
     has_both = before.is_used & now.is_used[:attribute_count]
-    if is_news(before.nu[in_both], now.nu[:count][in_both]):
+    if has_drifted(before.nu[in_both], now.nu[:count][in_both]):
         return None
-    if is_news(before.present[has_both], now.present[:attribute_count][has_both]):
+    if has_drifted(before.present[has_both], now.present[:attribute_count][has_both]):
         return None
     known = _Atoms(now.is_atom.copy(), now.way.copy(), now.nu.copy(), now.is_used.copy(), now.present.copy())
     known.is_atom[:count] |= before.is_atom
@@ -297,27 +301,27 @@ def _without_news(before: _Atoms, now: _Atoms, event_count: int) -> _Atoms | Non
     return known
 
 
-def _configuration(books: Clustering, work: Work) -> Configuration:
+def _configuration(clustering: Clustering, work: BuildInput) -> Configuration:
     """Return the tables there are, by the layout's attributes, of which each must have some."""
     layout = {attribute: number for number, attribute in enumerate(work.attribute_id.tolist())}
-    schemas = [[layout.get(way >> 1, -1) for way in books.ways(table)] for table in books.tables]
+    schemas = [[layout.get(way >> 1, -1) for way in clustering.ways(table)] for table in clustering.tables]
     kept = sorted(tuple(sorted(schema)) for schema in schemas if min(schema) >= 0)
     return Configuration(tuple(TableSchema(one, (BY_LABEL,) * len(one)) for one in kept), ())
 
 
-def _atoms_of(work: Work, attribute_count: int) -> _Atoms:
+def _atoms_of(work: BuildInput, attribute_count: int) -> _Atoms:
     """Return what every catalogue predicate is as an atom: those that tables can look up by label.
 
     Parameters
     ----------
-    work : Work
+    work : BuildInput
     attribute_count : int
         Attributes of the catalogue to have an entry for, at least, though nobody uses them any more.
     """
     predicates = work.predicates
     no_cells = map_cells(work.spaces, predicates, EMPTY_CONFIGURATION, work.statistics.label)
     lookup = find_lookup(predicates, work.ways, no_cells)
-    usable = (lookup.cost[BY_LABEL] < NOT_HERE) & (lookup.member_count <= SPREAD_MAX)
+    usable = (lookup.cost[BY_LABEL] < NO_LOOKUP) & (lookup.member_count <= SPREAD_MAX)
     mine = np.flatnonzero(usable & (predicates.catalogue >= 0))
     at = predicates.catalogue[mine]
     count = len(work.literal) // 2
@@ -332,7 +336,7 @@ def _atoms_of(work: Work, attribute_count: int) -> _Atoms:
     return _Atoms(is_atom, way, nu, is_used, present)
 
 
-def told(decision: Decision, attribute_name: Any) -> dict[str, Any]:
+def decision_record(decision: Decision, attribute_name: Any) -> dict[str, Any]:
     """Return a decision as a log keeps it, with the names of its attributes.
 
     Parameters

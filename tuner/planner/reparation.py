@@ -101,14 +101,14 @@ class Reparation:
             self._add_block(numbers[first : first + BLOCK], sign * self._step)
 
     def _add_block(self, numbers: I8, weight: int) -> None:
-        books = self._clustering
-        atom = books.atom[numbers]
+        clustering = self._clustering
+        atom = clustering.atom[numbers]
         width = np.count_nonzero(atom >= 0, axis=1)
-        now = books.nu_of(numbers)
+        now = clustering.nu_of(numbers)
         for each in np.unique(width[width > 0]).tolist():
             mine = np.flatnonzero(width == each)
-            schema = self._schemas(books.pattern[numbers[mine]], each)
-            factor = books.atom_nu[atom[mine, :each]]
+            schema = self._schemas(clustering.pattern[numbers[mine]], each)
+            factor = clustering.atom_nu[atom[mine, :each]]
             before = now[mine]
             for number, columns in enumerate(subsets(each)):
                 nu = factor[:, columns].prod(axis=1)
@@ -122,17 +122,17 @@ class Reparation:
 
     def _schemas(self, pattern: I4, width: int) -> I4:
         """Return the schema of every candidate of some subscriptions with equally many atoms."""
-        books, sets = self._clustering, subsets(width)
-        if len(books.pattern_way) > len(self._row):
-            self._row = np.append(self._row, np.full(len(books.pattern_way) - len(self._row), -1))
+        clustering, sets = self._clustering, subsets(width)
+        if len(clustering.pattern_way) > len(self._row):
+            self._row = np.append(self._row, np.full(len(clustering.pattern_way) - len(self._row), -1))
         known = self._schema_of.get(width, np.zeros((0, len(sets)), np.int32))
         new = np.unique(pattern[self._row[pattern] < 0])
         if len(new):
-            ways = books.pattern_way[new]
-            added = np.stack([books.schemas(ways[:, columns]) for columns in sets], axis=1)
+            ways = clustering.pattern_way[new]
+            added = np.stack([clustering.schemas(ways[:, columns]) for columns in sets], axis=1)
             self._row[new] = len(known) + np.arange(len(new))
             self._schema_of[width] = known = np.concatenate((known, added))
-        missing = len(books.schema_count) - len(self.power)
+        missing = len(clustering.schema_count) - len(self.power)
         if missing > 0:
             self.power = np.append(self.power, np.zeros(missing, np.int64))
             self.mover_count = np.append(self.mover_count, np.zeros(missing, np.int64))

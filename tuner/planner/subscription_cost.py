@@ -17,9 +17,9 @@ from pubsub_cluster.language.arrays import F8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.model.access import program_access
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.model.programs import literals_looked_at
+from pubsub_cluster.tuner.model.programs import expected_evaluations
 from pubsub_cluster.tuner.model.slices import choose_slices
-from pubsub_cluster.tuner.model.work import Work, prepare
+from pubsub_cluster.tuner.model.work import BuildInput, prepare
 from pubsub_cluster.tuner.planner.assignment import sample_clauses
 from pubsub_cluster.tuner.planner.choice import make_problem
 from pubsub_cluster.tuner.planner.greedy import Search
@@ -65,7 +65,7 @@ def subscription_costs(
     return found
 
 
-def _clause_costs(work: Work, constants: CostConstants) -> F8:
+def _clause_costs(work: BuildInput, constants: CostConstants) -> F8:
     clauses = work.clauses(slice(0, work.source.clause_count))
     problem = make_problem(clauses, work.spaces, work.predicates, work.ways, work.statistics)
     count = problem.clause_count
@@ -81,14 +81,14 @@ def _clause_costs(work: Work, constants: CostConstants) -> F8:
     return search.costs()
 
 
-def _program_costs(work: Work, constants: CostConstants, unseen: float) -> F8:
+def _program_costs(work: BuildInput, constants: CostConstants, unseen: float) -> F8:
     """Return what programs cost; `unseen` is the probability of a bit that no event had.
 
     Of an access set it counts once: that none of a thousand patterns was seen is no reason to expect
     each of them.
     """
     ways, starts = work.ways, work.source.program_start
-    looked_at = literals_looked_at(work.program_code, starts, ways.probability)
+    looked_at = expected_evaluations(work.program_code, starts, ways.probability)
     codes = work.program_code.tolist()
     is_open = np.ones(len(looked_at))
     for program, (first, stop) in enumerate(itertools.pairwise(starts.tolist())):

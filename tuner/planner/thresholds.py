@@ -32,7 +32,7 @@ PROBES_PER_CELL = 1.5
 """Mean keys that an event has for an attribute by cell."""
 
 
-class Prices:
+class TablePrices:
     """What tables cost, in checks.
 
     Parameters

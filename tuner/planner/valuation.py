@@ -20,7 +20,7 @@ DIRECT_ENTRIES_PER_HASH_ENTRY = 16.0
 """As in `tuner.model.tables`."""
 
 
-class Chosen(NamedTuple):
+class ChosenTable(NamedTuple):
     """A table of the configuration, as seen on the sample.
 
     Attributes
@@ -38,7 +38,7 @@ class Chosen(NamedTuple):
     cost: F8
 
 
-class Value(NamedTuple):
+class TableValue(NamedTuple):
     """Benefit (nanoseconds per event) and added bytes of a table."""
 
     benefit: float

@@ -25,7 +25,7 @@ from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.statistics.event_rows import accepted_events, join_batches, pick_events
 from pubsub_cluster.tuner.statistics.selectivity import (
     LabelStatistics,
-    TextTimes,
+    TextCounts,
     count_sampled_texts,
     label_statistics,
 )
@@ -79,16 +79,16 @@ class Frequencies(NamedTuple):
         sampled = self.sample.events
         return label_statistics(spaces, attribute_names, sampled, self.attributes, self.event_count)
 
-    def texts(self, name: str | None) -> TextTimes:
+    def texts(self, name: str | None) -> TextCounts:
         """Return the texts of an attribute, or of all; of the sampled events where they are not all known."""
         counted = self.attributes.values() if name is None else [self.attributes.get(name, NO_VALUES)]
         if not all(mine.is_exact for mine in counted):
             sampled = self.sample.events
-            return TextTimes(count_sampled_texts([sampled], name), sampled.event_count)
+            return TextCounts(count_sampled_texts([sampled], name), sampled.event_count)
         times: Counter[bytes] = Counter()
         for mine in counted:
             times.update(mine.texts)
-        return TextTimes(times, self.event_count)
+        return TextCounts(times, self.event_count)
 
     def error(self, name: str) -> float:
         """Return the largest standard error of a share of all events that is derived for an attribute.

@@ -90,7 +90,7 @@ def read_frequencies(path: Path) -> StoredFrequencies:
                 path=str(path),
             )
         columns = {name: file.column(name) for name in file.names()}
-        return StoredFrequencies(_taken_apart(columns, facts), facts["schema"], facts["about"])
+        return StoredFrequencies(_from_columns(columns, facts), facts["schema"], facts["about"])
 
 
 def to_bytes(frequencies: Frequencies) -> bytes:
@@ -106,7 +106,7 @@ def from_bytes(data: bytes) -> Frequencies:
     """Return the frequencies that `to_bytes` was given."""
     with np.load(io.BytesIO(data), allow_pickle=False) as file:
         columns = dict(file)
-    return _taken_apart(columns, orjson.loads(columns.pop(_FACTS).tobytes()))
+    return _from_columns(columns, orjson.loads(columns.pop(_FACTS).tobytes()))
 
 
 def _facts(frequencies: Frequencies) -> dict[str, Any]:
@@ -157,7 +157,7 @@ def _columns(frequencies: Frequencies) -> dict[str, Column]:
     }
 
 
-def _taken_apart(columns: Mapping[str, Column], facts: dict[str, Any]) -> Frequencies:
+def _from_columns(columns: Mapping[str, Column], facts: dict[str, Any]) -> Frequencies:
     """Return the frequencies that are in columns."""
     totals, exact = columns["totals"].reshape(-1, len(Totals._fields)), columns["exact"]
     texts = _texts(columns["text_offset"], columns["text_bytes"])

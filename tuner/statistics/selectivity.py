@@ -56,7 +56,7 @@ class LabelStatistics(NamedTuple):
     events: I4
 
 
-class TextTimes(NamedTuple):
+class TextCounts(NamedTuple):
     """How often texts occur.
 
     Attributes
@@ -76,7 +76,7 @@ class EventStatistics(Protocol):
     def statistics(self, spaces: CodeSpaces, attribute_names: Sequence[str]) -> LabelStatistics:
         """Return the probabilities of labels and presence against `spaces`."""
 
-    def texts(self, name: str | None) -> TextTimes:
+    def texts(self, name: str | None) -> TextCounts:
         """Return the texts of an attribute, or of all."""
 
 
@@ -120,9 +120,9 @@ class EventSample:
         """Return the sampled events as one batch."""
         return join_batches(self._batches)
 
-    def texts(self, name: str | None) -> TextTimes:
+    def texts(self, name: str | None) -> TextCounts:
         """Return the texts of an attribute, or of all, in the sampled events."""
-        return TextTimes(count_sampled_texts(self._batches, name), self.event_count)
+        return TextCounts(count_sampled_texts(self._batches, name), self.event_count)
 
     def statistics(self, spaces: CodeSpaces, attribute_names: Sequence[str]) -> LabelStatistics:
         """Return the probabilities of labels and presence against `spaces`.

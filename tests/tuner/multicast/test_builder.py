@@ -33,7 +33,7 @@ from pubsub_cluster.tuner.multicast.grid import OUTSIDE, Dimension, Grid, make_g
 from pubsub_cluster.tuner.multicast.grid_choice import choose_grid
 from pubsub_cluster.tuner.multicast.groups import CATCH_ALL, GroupOptions
 from pubsub_cluster.tuner.multicast.interest import owner_cells
-from pubsub_cluster.tuner.multicast.owner_shares import Chosen
+from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
 from tests.support.matching_cases import raw_batch
 from tests.support.owned_catalogue import owned_catalogue
 
@@ -158,7 +158,7 @@ def test_interests_of_chosen_owners_are_theirs_among_all() -> None:
     reader, counts = CatalogueReader.of(writer), writer.counts()
     grid = make_grid([Dimension(name, np.arange(5.0)) for name in "xyz"])
     (everybody,) = owner_cells(reader, counts, grid)
-    (some,) = owner_cells(reader, counts, grid, share=Chosen.of(np.array([1, 4], np.int32), counts.owners))
+    (some,) = owner_cells(reader, counts, grid, share=OwnerSet.of(np.array([1, 4], np.int32), counts.owners))
     assert some.owner.tolist() == [1, 4]
     assert (some.cells == everybody.cells[[1, 4]]).all()
 

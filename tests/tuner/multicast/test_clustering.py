@@ -84,7 +84,7 @@ def test_forgy_is_as_defined(
 ) -> None:
     """D-20, RIABOV-21: passes until nothing moves, or up to a limit; 0: who joined whom before them."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(group_forming, "FOUNDING_CELLS", 7)  # of up to 12: some are founders, some are not
+        patch.setattr(group_forming, "SEED_CELLS", 7)  # of up to 12: some are founders, some are not
         found = forgy(*arrays_of(cells), count, measure, renewal, start, passes_max)
     founders = cells[: max(7, 2 * count)]
     founded = plain_groups.plain_pairwise(founders, count, measure) if start == "pairs" else range(count)

@@ -30,7 +30,7 @@ from pubsub_cluster.tuner.multicast.groups import (
     keep_cells,
 )
 from pubsub_cluster.tuner.multicast.interest import owner_cells
-from pubsub_cluster.tuner.multicast.owner_shares import Slice
+from pubsub_cluster.tuner.multicast.owner_shares import OwnerPartition
 from tests.support.matching_cases import raw_batch
 from tests.support.owned_catalogue import owned_catalogue
 from tests.support.strategies import NAMES, cases
@@ -260,7 +260,9 @@ def test_owners_may_be_divided_and_come_in_blocks(monkeypatch: pytest.MonkeyPatc
     assert [reader.owner_name(owner) for owner in whole[0].owner.tolist()] == [f"o{n}" for n in range(7)]
     monkeypatch.setattr(interest, "BLOCK_WORDS", 2 * SQUARE.word_count)
     monkeypatch.setattr(interest, "BLOCK_CLAUSES", 3)
-    shares = [block for n in range(3) for block in owner_cells(reader, counts, SQUARE, 9, Slice(n, 3))]
+    shares = [
+        block for n in range(3) for block in owner_cells(reader, counts, SQUARE, 9, OwnerPartition(n, 3))
+    ]
     assert len(shares) > 3
     owners = np.concatenate([block.owner for block in shares])
     cells = np.concatenate([block.cells for block in shares])

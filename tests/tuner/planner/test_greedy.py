@@ -21,7 +21,7 @@ from pubsub_cluster.tuner.model.configuration import (
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.model.slices import choose_slices, find_cells, formula_8
 from pubsub_cluster.tuner.planner.assignment import (
-    Sampled,
+    ClauseSample,
     assign_clauses,
     model_table,
     place_block,
@@ -52,7 +52,7 @@ def example_3_1(per_subset: int = 300, weight_total: float = 1_000_000.0) -> Pro
     return make_problem([100, 100, 100], predicates, clauses)._replace(weight=weight_total / per_subset)
 
 
-def place(problem: Problem, tables: list[TableSchema]) -> tuple[Sampled, np.ndarray]:
+def place(problem: Problem, tables: list[TableSchema]) -> tuple[ClauseSample, np.ndarray]:
     """Give clauses to these tables alone, single labels among them."""
     sampled = sample_clauses(problem, (), CHECKS)
     block = sampled.block._replace(cost=np.full(problem.clause_count, np.inf))

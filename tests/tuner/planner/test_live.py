@@ -17,11 +17,11 @@ from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWr
 from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner import process
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.messages import BuildFailed, Fold, Measured
+from pubsub_cluster.tuner.messages import BuildFailed, BuildLayout, Measured
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.planner import live as live_module
 from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED, Decision, DynamicClustering
-from pubsub_cluster.tuner.planner.live import LiveTables, _Atoms, _without_news, told
+from pubsub_cluster.tuner.planner.live import LiveTables, _Atoms, _merge_if_stable, decision_record
 from pubsub_cluster.tuner.planner.reparation import Reparation
 from pubsub_cluster.tuner.report import describe_tables
 from pubsub_cluster.tuner.statistics.selectivity import EventSample
@@ -116,7 +116,7 @@ def test_tables_follow_what_changes_and_every_layout_answers_right() -> None:
         first = first or len(layout.table_mode)
         kinds += [decision.kind for decision in live.decisions]
         for decision in live.decisions:
-            record = told(decision, changing.catalogue.attribute_name)
+            record = decision_record(decision, changing.catalogue.attribute_name)
             assert all(name.startswith("a") for name in record["attributes"]) and record["moved"] >= 0
             if decision.kind == CREATED and decision is live.decisions[-1]:
                 check_moved(layout, decision)
@@ -145,20 +145,20 @@ def atoms_with(nu: list[float], present: list[float], used: list[bool] | None = 
 def test_what_chance_explains_is_no_news() -> None:
     before = atoms_with([0.1, 0.2, 0.0], [0.9, 0.5])
     near = atoms_with([0.11, 0.19, 0.3, 0.4], [0.91, 0.5, 0.7])
-    known = _without_news(before, near, 1_000)
+    known = _merge_if_stable(before, near, 1_000)
     assert known is not None and known.nu.tolist() == [0.1, 0.2, 0.3, 0.4]
     assert known.present.tolist() == [0.9, 0.5, 0.7]
-    assert _without_news(before, near, 1_000_000) is None, "so many events know better"
-    assert _without_news(before, atoms_with([0.1, 0.2, 0.0], [0.5, 0.5]), 1_000) is None
+    assert _merge_if_stable(before, near, 1_000_000) is None, "so many events know better"
+    assert _merge_if_stable(before, atoms_with([0.1, 0.2, 0.0], [0.5, 0.5]), 1_000) is None
 
 
 def test_atoms_that_nobody_has_any_more_stay_known() -> None:
     before = atoms_with([0.1, 0.2], [0.9, 0.5])
     gone = atoms_with([0.1, 0.0], [0.9, 1.0], [True, False])
-    known = _without_news(before, gone, 1_000)
+    known = _merge_if_stable(before, gone, 1_000)
     assert known is not None and known.nu.tolist() == [0.1, 0.2] and known.way.tolist() == [0, 2]
     assert known.present.tolist() == [0.9, 0.5]
-    again = _without_news(known, atoms_with([0.1, 0.9], [0.9, 0.5]), 1_000)
+    again = _merge_if_stable(known, atoms_with([0.1, 0.9], [0.9, 0.5]), 1_000)
     assert again is None, "it comes back with another probability"
 
 
@@ -261,7 +261,7 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
     """An error in the midst of following change must not come again with every generation."""
     loop = process.TunerLoop("inproc://nobody")
     said: list[Any] = []
-    monkeypatch.setattr(loop, "_say", said.append)
+    monkeypatch.setattr(loop, "_send", said.append)
 
     def failing(*_: Any, **__: Any) -> None:
         raise IndexError("half of it was done")
@@ -276,7 +276,7 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
     }
     for name, part in parts.items():
         monkeypatch.setattr(loop, f"_{name}", part, raising=False)  # what `TunerSetup` would make
-    loop._fold(Fold(3, tuple(NO_COUNTS), 1, "catalogue"))
+    loop._build(BuildLayout(3, tuple(NO_COUNTS), 1, "catalogue"))
     loop._context.destroy(linger=0)
     (told_of,) = said
     assert isinstance(told_of, BuildFailed) and "half of it was done" in str(told_of.error)
@@ -299,10 +299,10 @@ def test_constants_are_measured_by_no_gentle_thread(monkeypatch: pytest.MonkeyPa
             return DEFAULT_CONSTANTS
 
     monkeypatch.setattr(process, "Measurement", Measuring)
-    monkeypatch.setattr(loop, "_say", lambda _: None)
-    monkeypatch.setattr(loop, "_fold", lambda _: threads.append(threading.get_ident()))
+    monkeypatch.setattr(loop, "_send", lambda _: None)
+    monkeypatch.setattr(loop, "_build", lambda _: threads.append(threading.get_ident()))
     counts = NO_COUNTS._replace(clauses=process.MEASURED_FROM_CLAUSES)
-    loop._take(Fold(3, tuple(counts), 1, "catalogue", can_wait=True))
+    loop._handle(BuildLayout(3, tuple(counts), 1, "catalogue", can_wait=True))
     loop._context.destroy(linger=0)
     assert loop._constants == DEFAULT_CONSTANTS
     assert threads[0] == threading.get_ident() != threads[1]
@@ -312,15 +312,15 @@ def test_constants_are_measured_once_there_are_subscriptions_enough(monkeypatch:
     loop = process.TunerLoop("inproc://nobody")
     told_of: list[Any] = []
     monkeypatch.setattr(process, "Measurement", lambda: SimpleNamespace(**MEASURED))
-    monkeypatch.setattr(loop, "_say", told_of.append)
-    monkeypatch.setattr(loop, "_fold", lambda _: None)
+    monkeypatch.setattr(loop, "_send", told_of.append)
+    monkeypatch.setattr(loop, "_build", lambda _: None)
     loop._measure_at_s = 0.0
     for clauses, is_measured in (
         (process.MEASURE_FROM_CLAUSES - 1, False),
         (process.MEASURE_FROM_CLAUSES, True),
         (1, True),
     ):
-        loop._take(Fold(3, tuple(NO_COUNTS._replace(clauses=clauses)), 1, "catalogue"))
+        loop._handle(BuildLayout(3, tuple(NO_COUNTS._replace(clauses=clauses)), 1, "catalogue"))
         for _ in range(2):  # begun and, the next time, done
             loop._measure()
         assert (loop._constants is not None) == is_measured

@@ -82,7 +82,7 @@ def test_what_is_told_of_a_batch_is_what_was_taken_of_it(monkeypatch: pytest.Mon
     payload = payload_from_dicts([{"a": number} for number in range(4_000)])
     loop = process.TunerLoop("inproc://nobody")
     said: list[Any] = []
-    monkeypatch.setattr(loop, "_say", said.append)
+    monkeypatch.setattr(loop, "_send", said.append)
     slab = SimpleNamespace(read=lambda _: (payload.header, payload.buffers))
     parts = {"slab": slab, "events": PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)}
     for name, part in parts.items():

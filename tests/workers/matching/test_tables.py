@@ -34,7 +34,7 @@ NAMES = "abcd"
 
 PLAIN: dict[str, Any] = {}
 HASHED: dict[str, Any] = {"is_direct": lambda radix, key_count: False}
-ALL_FRONTS = {"INTERVALS_MIN": 1, "FEW_IN": 1 << 30}
+ALL_FRONTS = {"INTERVALS_MIN": 1, "COVERAGE_DIVISOR": 1 << 30}
 FRONTED: dict[str, Any] = {**ALL_FRONTS, "CLUSTER_ENTRIES_MAX": 20}
 COLLIDING: dict[str, Any] = {"EXACT_KEYS_MAX": 0, "INEXACT_MULTIPLIERS": (1,) * 6, **ALL_FRONTS}
 every_way = pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def turn_down(monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any]) -> None:
     modules = {
         "is_direct": packing,
         "INTERVALS_MIN": fronts,
-        "FEW_IN": fronts,
+        "COVERAGE_DIVISOR": fronts,
         "CLUSTER_ENTRIES_MAX": clusters,
     }
     monkeypatch.setattr(clusters, "SORTED_ENTRIES_MIN", 2)

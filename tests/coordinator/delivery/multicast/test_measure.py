@@ -19,9 +19,9 @@ def test_the_process_says_them() -> None:
     assert measure.__name__ == DELIVERY_MEASURE_MODULE
     made = Measurement(DELIVERY_MEASURE_MODULE)
     assert made.is_done(wait_s=60.0)
-    assert DeliveryCosts(**made.said())
+    assert DeliveryCosts(**made.values())
 
 
 def test_nothing_is_said_where_it_cannot_run() -> None:
     made = Measurement("pubsub_cluster.nothing.of.that.name")
-    assert made.is_done(wait_s=60.0) and made.said() == {}
+    assert made.is_done(wait_s=60.0) and made.values() == {}
