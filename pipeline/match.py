@@ -241,16 +241,16 @@ def _selections(generation: LayoutGeneration, plan: Plan) -> tuple[Selection, ..
 def _id_type(events: DataFrame, event_id: str) -> T.DataType:
     if event_id not in events.columns:
         raise CallerError(
-            "the column that names events is missing",
+            "the event id column is missing",
             seen=events.columns,
             limit=event_id,
-            remedy="Name another one as `event_id`, or add one: events are told apart by it.",
+            remedy="Add the column, or set `event_id` to a column that identifies each event.",
         )
     kind = events.schema[event_id].dataType
     if isinstance(kind, T.StringType | T.IntegralType):
         return kind
     raise CallerError(
-        f"the column {event_id!r} cannot name events",
+        f"the event id column {event_id!r} has an unsupported type",
         seen=kind.simpleString(),
         limit="an integer type or string",
         remedy="Cast it.",
@@ -260,7 +260,7 @@ def _id_type(events: DataFrame, event_id: str) -> T.DataType:
 def _check_attributes(known: Iterable[str], attributes: frozenset[str], columns: Sequence[str]) -> None:
     if not known and attributes:
         raise CallerError(
-            "no column of the events is an attribute that the catalogue asks for",
+            "no event column matches an attribute used by the subscriptions",
             seen=list(columns),
             limit=sorted(attributes)[:20],
             remedy="Rename the columns: pipeline prepare events --map OLD=NEW",
@@ -277,10 +277,10 @@ def _expected(
         return expected, T.LongType()
     if event_id not in schema.names:
         raise CallerError(
-            "the column that names events is missing",
+            "the event id column is missing",
             seen=schema.names,
             limit=event_id,
-            remedy="Name another one as `event_id`, or None (--event-id '') to number them.",
+            remedy="Set `event_id` to another column, or to None (--event-id '') to number the events.",
         )
     kind = schema.field(event_id).type
     expected[event_id] = kind
@@ -289,7 +289,9 @@ def _expected(
     if pa.types.is_string(kind) or pa.types.is_large_string(kind):
         return expected, T.StringType()
     raise CallerError(
-        f"the column {event_id!r} cannot name events", seen=str(kind), limit="an integer type or string"
+        f"the event id column {event_id!r} has an unsupported type",
+        seen=str(kind),
+        limit="an integer type or string",
     )
 
 

@@ -65,7 +65,7 @@ class ClusterSource(DataSource):
         """Return the writer of a table."""
         if overwrite:
             raise CallerError(
-                "events that are published cannot be taken back",
+                "published events cannot be overwritten",
                 seen='mode("overwrite")',
                 limit='mode("append")',
             )
@@ -79,7 +79,7 @@ class ClusterSource(DataSource):
         """Return the reader of an owner's notifications."""
         owner = self.options.get("owner")
         if not owner:
-            raise CallerError("whose notifications?", remedy='Add .option("owner", NAME).')
+            raise CallerError("the option `owner` is required", remedy='Add .option("owner", NAME).')
         return NotificationReader(owner, self._client_options())
 
     def _client_options(self) -> dict[str, Any]:
@@ -87,7 +87,7 @@ class ClusterSource(DataSource):
         try:
             timeout_s = float(timeout)
         except ValueError:
-            raise CallerError("the option `timeout` is no number of seconds", seen=timeout) from None
+            raise CallerError("the option `timeout` must be a number of seconds", seen=timeout) from None
         return {
             "data_dir": self.options.get("dataDir"),
             "endpoint": self.options.get("endpoint"),
@@ -103,6 +103,6 @@ class ClusterSource(DataSource):
                 raise CallerError("there is no such column", seen=column, limit=names)
         refused = self.options.get("refused", REFUSED[0])
         if refused not in REFUSED:
-            raise CallerError("the option `refused` is not known", seen=refused, limit=list(REFUSED))
+            raise CallerError("invalid value for the option `refused`", seen=refused, limit=list(REFUSED))
         send_event_id = self.options.get("sendEventId", "true").lower() != "false"
         return WriteOptions(self._client_options(), json, event_id, refused, send_event_id)

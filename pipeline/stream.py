@@ -90,7 +90,7 @@ def match_stream(
     """
     if not events.isStreaming:
         raise CallerError(
-            "the events are no stream",
+            "`events` is not a streaming DataFrame",
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
     check_stream_outputs(output, checkpoint, [*inputs_of(events), layout], events.sparkSession)

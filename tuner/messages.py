@@ -169,9 +169,9 @@ class Thresholds:
             value = getattr(self, name)
             if value is not None and not value >= 0.0:
                 raise LimitError(
-                    f"`{name}` is not a number from 0 on",
+                    f"`{name}` must be a non-negative number",
                     seen=value,
-                    remedy="Set another, or `auto`: then it follows from measured costs.",
+                    remedy="Set 0 or more, or `auto` to derive it from measured costs.",
                 )
         if self.b_min is not None and self.rp_min is not None and self.b_min > self.rp_min:
             raise LimitError(

@@ -161,7 +161,7 @@ class TunerLoop:
                 try:
                     self._imported = read_frequencies(Path(tune.statistics)).frequencies
                 except PubSubError as error:
-                    log.warning("tables are chosen by the sample: %s", error)
+                    log.warning("cannot read imported statistics, using sampled events: %s", error)
                     self._import_error = str(error)
             self._live = LiveTables()  # other statistics, other tables: they are chosen anew
         self._tune = tune

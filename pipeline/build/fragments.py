@@ -205,7 +205,7 @@ class FragmentWriter:
     ) -> tuple[str, str, Form, int | None, int | None, bytes, bytes | None, int | None]:
         """Return a row as it is kept; raises `CallerError`."""
         if name is None:
-            raise ExpressionError("the subscription has no id", remedy="Give each one its own.")
+            raise ExpressionError("the subscription has no id", remedy="Give every subscription a unique id.")
         name = check_name(name, what="subscription id", limits=self._limits)
         if name == self._last_id:  # rows come by their ids
             raise DuplicateIdError("a subscription with this id exists", seen=name, remedy="Use another id.")
@@ -213,7 +213,9 @@ class FragmentWriter:
         if text is None:
             raise ExpressionError("the expression is missing", remedy='Give it as "expr".')
         if self._has_handles and (handle is None or handle < 1):
-            raise ExpressionError("the handle is missing, or none", seen=handle, limit="1 or more")
+            raise ExpressionError(
+                "the handle is missing, duplicated or out of range", seen=handle, limit="1 or more"
+            )
         if valid_from is not None or valid_until is not None:
             window_given(valid_from, valid_until)
         kept = None

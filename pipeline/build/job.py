@@ -185,7 +185,9 @@ def _begin(root: Path) -> tuple[int, Path]:
         return begin_generation(root.absolute())
     except OSError as error:
         raise StoreError(
-            "the layout folder cannot be written", seen=f"{error.strerror} ({root})", remedy="Give another."
+            "the layout folder cannot be written",
+            seen=f"{error.strerror} ({root})",
+            remedy="Choose a writable folder.",
         ) from error
 
 
@@ -195,7 +197,7 @@ def _rows(subscriptions: DataFrame) -> DataFrame:
     missing = sorted({"id", "expr"} - known)
     if missing:
         raise CallerError(
-            "the subscriptions lack columns",
+            "the subscriptions lack required columns",
             seen=sorted(known),
             limit=["id", "expr"],
             remedy="Prepare them: pubsub-cluster pipeline prepare",
@@ -332,7 +334,7 @@ def _report_rows(reports: Iterator[dict[str, Any]], number: int | None = None) -
             wrapped = StoreError(
                 "a file cannot be written or read",
                 seen=f"{error.strerror} ({error.filename})",
-                remedy="Free some disk space; the folder must be one that all executors reach.",
+                remedy="Check free disk space and that every executor can access the folder.",
             )
             one, is_over = {"error": wrapped.to_dict()}, True
         if one is None:
@@ -360,7 +362,7 @@ def _collect_reports(reports: DataFrame) -> TaskReports:
                 "a file cannot be read", seen=f"{bad.file}: {bad.cause}", remedy=LEAVE_OUT
             ) from error
         raise StoreError(
-            "Spark could not read the input, or could not carry a task out", seen=str(error)[:ERROR_SHOWN_MAX]
+            "Spark could not read the input or run a task", seen=str(error)[:ERROR_SHOWN_MAX]
         ) from error
     found = [orjson.loads(text) for _, _, text in rows]
     for reported in found:

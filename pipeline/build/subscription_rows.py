@@ -63,7 +63,7 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
             ) from None
         found = rows if found is None else found.unionByName(rows, allowMissingColumns=True)
     if found is None:
-        raise CallerError("no file of subscriptions is named", remedy="Name at least one.")
+        raise CallerError("no subscription file was given", remedy="Pass at least one path.")
     if owner is None:
         return found
     known = F.col("owner") if "owner" in found.columns else F.lit(None)
@@ -74,7 +74,7 @@ def _remedy(path: str, has_bad_file: bool) -> str:
     """Return what to do about a path that cannot be read; one of an unknown ending was taken for Parquet."""
     if not is_line_file(path) and PurePath(path).suffix not in ("", ".parquet"):
         lines, compressed = (", ".join(endings) for endings in (LINE_ENDINGS, COMPRESSED_ENDINGS))
-        return f"Files of lines end in {lines} (and maybe {compressed}); all others are read as Parquet."
+        return f"Text files must end in {lines} (optionally {compressed}); others are read as Parquet."
     return LEAVE_OUT if has_bad_file else ""
 
 
@@ -121,11 +121,11 @@ def row_of_line(line: bytes, file: str | None = None) -> dict[str, Any]:
 def _row_of_item(item: dict[str, Any], line: bytes) -> dict[str, Any]:
     for name in ("id", "owner"):
         if not isinstance(item.get(name), str | None):
-            raise CallerError(f"`{name}` is no text", seen=item[name])
+            raise CallerError(f"`{name}` must be a string", seen=item[name])
     for name in ("valid_from", "valid_until"):
         value = item.get(name)
         if value is not None and (type(value) is not int or not -(2**63) <= value < 2**63):
-            raise CallerError(f"`{name}` is no 64-bit integer of microseconds", seen=value)
+            raise CallerError(f"`{name}` must be a 64-bit integer (microseconds)", seen=value)
     expression, metadata = item["expr"], item.get("metadata")
     row = {name: item.get(name) for name in ("id", "owner", "valid_from", "valid_until")}
     row["expr"] = msgspec.json.encode(expression).decode()

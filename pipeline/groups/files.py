@@ -87,7 +87,7 @@ def open_events(
             good.append(path)
     if not good:
         raise CallerError(
-            "there are no events to be read",
+            "no readable event files were found",
             seen=[f"{one.file}: {one.reason}" for one in rejected] or [str(path) for path in paths],
             limit="Parquet files with a column for each attribute of the grid",
         )

@@ -298,10 +298,10 @@ def group_owners(
     """
     check_options(options)
     with _persisted(interests) as held:
-        tell("who is interested in which cells")
+        tell("finding the interested owners of each cell")
         totals, owner_count = _totals(held, grid)
         kept = keep_cells(weights.weight, totals, options)
-        tell(f"{len(kept.cell):,} hyper-cells of {owner_count:,} owners into groups")
+        tell(f"grouping {len(kept.cell):,} hyper-cells of {owner_count:,} owners")
         of_kept = held.mapInArrow(partial(kept_batches, grid=grid, kept=kept.cell), OWNER_CELLS_TYPE)
         of_kept = of_kept.persist()
         try:
@@ -341,10 +341,10 @@ def _form(
     size_bytes = owner_count * len(kept.cell) // 8
     if size_bytes > driver_bytes_max:
         raise LimitError(
-            "the members of all kept cells are too large for the driver, in bytes",
+            "the membership bitmaps of the kept cells are too large for the driver (bytes)",
             seen=size_bytes,
             limit=driver_bytes_max,
-            remedy="Keep fewer cells, or let the driver have more.",
+            remedy="Keep fewer cells, or raise `driver_bytes_max`.",
             limit_name="driver_bytes_max",
         )
     bits = kept_members(of_kept.select("cells").toArrow(), len(kept.cell))

@@ -68,7 +68,7 @@ class LineReader:
         try:
             flat = self._plain.flatten(decode_json(line))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            return {}, [(None, "the event is no json document", f"{error}: {_shown_line(line)}")]
+            return {}, [(None, "the event is not valid JSON", f"{error}: {_shown_line(line)}")]
         except EventError as error:
             return {}, [(error.fields.get("attribute"), error.condition, _shown(error.seen))]
         found: dict[str, Any] = {}
@@ -92,7 +92,7 @@ class LineReader:
         if len(values) > 1:
             if attribute.unique:
                 refuse_several(attribute.name, len(values))
-            raise EventError(f"attribute {attribute.name!r} has several values, and a table has one")
+            raise EventError(f"attribute {attribute.name!r} has several values, but a column holds only one")
         value = values[0]
         canonical = self._validator.canonical(attribute, value)
         if attribute.domain in (DomainKind.INTEGER, DomainKind.TIMESTAMP):

@@ -43,7 +43,7 @@ class ParquetFiles(NamedTuple):
             except FILE_ERRORS as error:
                 errors.append(f"{path}: {error}")
         raise CallerError(
-            "none of the files can be read as Parquet", seen=errors[0], remedy="Give files of Parquet."
+            "none of the files can be read as Parquet", seen=errors[0], remedy="Pass Parquet files."
         )
 
 

@@ -44,7 +44,7 @@ class Plan(NamedTuple):
         parts = sum(map(len, self.bundles))
         if len(self.bundles) == 1:
             return (
-                f"whole catalogue in every worker: {parts} part(s), {size}, have room in a host's {room}; "
+                f"whole catalogue in every worker: {parts} part(s), {size}, fit a host's {room}; "
                 "each event is read once"
             )
         return (
@@ -77,7 +77,7 @@ def choose_plan(generation: LayoutGeneration, room_bytes: int | None = None) -> 
                 "a part of the layout does not fit a host's memory",
                 seen=part.size_bytes,
                 limit=room,
-                remedy="Build it in more parts (pipeline build --parts), or give more room.",
+                remedy="Build it in more parts (pipeline build --parts), or raise the memory budget.",
             )
         if not bundles or part.size_bytes > left:
             bundles.append([])

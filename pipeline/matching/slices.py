@@ -57,5 +57,5 @@ def lacking_columns(schema: pa.Schema, expected: Mapping[str, pa.DataType]) -> s
     other = [name for name, kind in expected.items() if schema.field(name).type != kind]
     if other:
         name = other[0]
-        return f"the column {name} is {schema.field(name).type}, in the first file {expected[name]}"
+        return f"the column {name} is {schema.field(name).type}, but {expected[name]} in the first file"
     return ""

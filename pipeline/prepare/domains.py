@@ -28,7 +28,7 @@ TIMESTAMP_TEXT = (
     r"\A[0-9]{4}-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])[Tt ]([01][0-9]|2[0-3]):[0-5][0-9]:([0-5][0-9]|60)"
     r"([.][0-9]+)?([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])\z"
 )
-OUT_OF_RANGE = "is a number beyond those of a double"
+OUT_OF_RANGE = "is outside the range of a double"
 _TWO_63 = 2.0**63
 _LISTED = (DomainKind.ENUMERATED, DomainKind.HIERARCHICAL)
 
@@ -137,7 +137,7 @@ class _ErrorMessages:
             self._reader.flatten({self._attribute.name: value})
         except EventError as error:
             return F.lit(error.condition)
-        raise CallerError(f"attribute {self._attribute.name!r} takes everything", seen=str(value))
+        raise CallerError(f"attribute {self._attribute.name!r} accepts every value", seen=str(value))
 
 
 def _whole(raw: Column, kind: T.DataType) -> Column | None:

@@ -132,7 +132,7 @@ def prepare_events(
 
     def run(good: list[str]) -> tuple[_ValidatedInput, dict[str, int]]:
         nonlocal mode
-        on_stage("reading files" if mode != "again" else "reading files again, without a bad one")
+        on_stage("reading files" if mode != "again" else "retrying without an unreadable file")
         made = _read_and_validate(spark, good, form, schema, renamed, options, limits)
         counts = _Counts(made.validated)
         how, mode = ("overwrite" if mode == "again" else mode), "again"

@@ -109,7 +109,7 @@ def prepare_flights(
         seen = Observation()
         rejected = F.count_if(REJECTED).alias("rejected")
         counted = validated.observe(seen, F.count(F.lit(1)).alias("rows"), rejected)
-        on_stage("joining and judging flights")
+        on_stage("joining and validating flights")
         write_parquet(good_events(counted), events, "overwrite" if overwrite else "error")
         counts = seen.get
         on_stage("writing rejects")

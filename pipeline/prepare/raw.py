@@ -33,7 +33,7 @@ SUFFIXES = {
 PACKED = (".gz", ".bz2", ".zst", ".zstd", ".snappy", ".lz4")
 OTHER_HEADER = "CSV header does not conform"
 UNREADABLE = "the file cannot be read"
-LEAVE_OUT = "Take it away or repair it. `pipeline prepare` leaves out what cannot be read, and tells of it."
+LEAVE_OUT = "Remove or repair the file. `pipeline prepare` skips and reports unreadable files."
 CAUSE_SHOWN_MAX = 1_024
 _FAILED = re.compile(r"\[FAILED_READ_FILE[.A-Z_]*\] Encountered error while reading file (\S+?)\.(?=\s)")
 _CAUSED = re.compile(r"^Caused by: (?:[\w$]+\.)*[\w$]+: ((?:(?!\n\tat ).|\n(?!\tat ))*)", re.M)
@@ -75,7 +75,7 @@ def files_of(spark: SparkSession, paths: Sequence[str]) -> list[str]:
     except AnalysisException as error:
         raise CallerError("the files cannot be found", seen=list(paths), limit=_first_line(error)) from None
     if not found:
-        raise CallerError("there is no file", seen=list(paths))
+        raise CallerError("no input files were found", seen=list(paths))
     return found
 
 
@@ -91,10 +91,10 @@ def format_of(files: Sequence[str]) -> str:
     if len(kinds) == 1 and (kind := kinds.pop()):
         return kind
     raise CallerError(
-        "the names of the files do not say one format",
+        "cannot infer a single format from the file names",
         seen=list(files)[:3],
         limit=sorted(SUFFIXES),
-        remedy="Say it: --format csv, ndjson or parquet.",
+        remedy="Pass --format csv, ndjson or parquet.",
     )
 
 
@@ -150,9 +150,9 @@ def merged_parquet(
             raise
         schemas = re.findall(r'"(STRUCT<.*>)"', str(error))
         raise CallerError(
-            "the files have a column of several types",
+            "a column has conflicting types across the files",
             seen=[schema[:CAUSE_SHOWN_MAX] for schema in schemas],
-            remedy="Prepare them apart, or cast it before.",
+            remedy="Prepare the files separately, or cast the column first.",
         ) from None
 
 

@@ -203,7 +203,8 @@ def preparer(
 def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
     """Refuse all but one of the subscriptions that have one id: the first, or with `replace` the last."""
     error = DuplicateIdError(
-        f"a {'later' if replace else 'former'} line has this id", remedy="Only one of them stays."
+        f"{'a later' if replace else 'an earlier'} line has this id",
+        remedy="Use unique ids; only one is kept.",
     )
     order = [F.desc(FILE), F.desc(ROW)] if replace else [F.asc(FILE), F.asc(ROW)]
     # Those that are refused already have no id: each stays by itself, or they would all go to one task.
@@ -287,7 +288,7 @@ def prepare_subscriptions(
 
     def run(good: list[str]) -> tuple[DataFrame, dict[str, int]]:
         nonlocal mode
-        on_stage("judging subscriptions")
+        on_stage("validating subscriptions")
         # Judged once and then written to two places.
         validated = read_subscriptions(spark, good, form).mapInArrow(work, _SPARK)
         outcome = reject_duplicates(validated, replace).persist()

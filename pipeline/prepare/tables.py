@@ -34,7 +34,7 @@ PLACE = (FILE, ROW, BLOCK, INDEX)
 EVENT_ID = "event_id"
 PROBLEM = "array<struct<column: string, reason: string, value: string>>"
 VALUE_SHOWN_MAX = 1_024
-OTHER_FIELDS = "the record has other fields than the header"
+OTHER_FIELDS = "the record's fields do not match the header"
 REJECTS = "file string, row long, column string, reason string, value string"
 
 Transform: TypeAlias = Callable[[DataFrame], DataFrame]
@@ -71,7 +71,7 @@ def map_columns(mapping: Mapping[str, str]) -> Transform:
             raise CallerError(
                 "two columns would have the same name",
                 seen=repeated[0],
-                remedy=f"Map the other one away: --map {repeated[0]}=OTHER",
+                remedy=f"Rename the other column: --map {repeated[0]}=OTHER",
             )
         return raw.select([one.alias(new) for (one, _), new in zip(found.values(), names, strict=True)])
 
@@ -103,7 +103,7 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
 
     if schema.types is not None:
         raise CallerError(
-            "events of a schema with event types are not prepared",
+            "preparing events does not support schemas with event types",
             seen=list(schema.types.names)[:20],
             limit="schemas without `types`",
             remedy="Publish them as they are: the cluster checks each event against its types.",
@@ -114,7 +114,7 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
         attributes = [each for each in schema.attributes if each.name in found]
         if not attributes:
             raise CallerError(
-                "the table has no column of a declared attribute",
+                "no column matches a declared attribute",
                 seen=[name for name in found if not name.startswith("_")],
                 limit=sorted(schema.names),
                 remedy="Map its columns: --map OLD=NEW",
@@ -157,7 +157,7 @@ def _checked(
     found = checked(column, kind, attribute, limits, parse_text)
     if found is None:
         raise CallerError(
-            f"column {attribute.name!r} is {kind.simpleString()}: domain {attribute.domain} takes none of it",
+            f"column {attribute.name!r} is {kind.simpleString()}, which domain {attribute.domain} rejects",
             limit=types_of(attribute.domain),
             remedy="Cast it, map another column, or declare another domain.",
             attribute=attribute.name,

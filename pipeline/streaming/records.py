@@ -86,21 +86,21 @@ def begin_batch(
         return record, generation
     if record.layout != str(layout):
         raise StoreError(
-            f"micro-batch {batch_id} was begun with another layout folder",
+            f"micro-batch {batch_id} was started with another layout folder",
             seen=str(layout),
             limit=record.layout,
-            remedy="Give that folder for as long as this checkpoint is used; another one needs a new "
+            remedy="Use the original folder with this checkpoint. A different folder needs a new "
             "checkpoint and a new output.",
         )
     try:
         return record, open_folder(layout, record.generation)
     except StoreError as error:
         raise StoreError(
-            f"micro-batch {batch_id} was begun with generation {record.generation} of the layout, which "
-            "cannot be used any more; with another one its result could differ from what was seen of it",
+            f"micro-batch {batch_id} was started with generation {record.generation} of the layout, which "
+            "is no longer usable; replaying with another generation could change results already read",
             seen=error.seen,
-            remedy="Bring that generation's folder back. Or accept a result of the generation in force for "
-            f"this micro-batch: remove {batch_path(checkpoint, batch_id)}, and start the stream again.",
+            remedy="Restore that generation's folder. Or, to use the active generation for "
+            f"this micro-batch, remove {batch_path(checkpoint, batch_id)} and restart the stream.",
         ) from None
 
 
@@ -158,7 +158,7 @@ def read_batch(checkpoint: Path, batch_id: int) -> BatchRecord | None:
         raise StoreError(
             f"the record of micro-batch {batch_id} cannot be read",
             seen=f"{path}: {error}",
-            remedy="Remove it: the micro-batch is then matched with the generation in force.",
+            remedy="Remove it: the micro-batch is then matched with the active generation.",
         ) from None
 
 

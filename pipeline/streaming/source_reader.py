@@ -112,8 +112,8 @@ def _row_of(one: Notification) -> Row:
 
 
 def _log_disconnect() -> None:
-    log.warning("the connection to the cluster is lost; listening goes on")
+    log.warning("lost the connection to the cluster; waiting to reconnect")
 
 
 def _log_reconnect() -> None:
-    log.warning("the connection to the cluster is back")
+    log.warning("reconnected to the cluster")

@@ -240,5 +240,5 @@ def _refusal_error(messages: Iterable[WriterCommitMessage | None]) -> EventError
     return EventError(
         f"{refused:,} of {count:,} events were refused; the others were published",
         seen=[named for message in published for named in message.named][:REFUSED_NAMED_MAX],
-        remedy='Correct them and publish these alone, or ignore them: .option("refused", "ignore").',
+        remedy='Correct and republish only those events, or ignore them: .option("refused", "ignore").',
     )

@@ -90,7 +90,7 @@ def test_what_cannot_be_built_leaves_nothing(
 ) -> None:
     from pubsub_cluster.pipeline.build import job as module
 
-    with pytest.raises(CallerError, match="lack columns"):
+    with pytest.raises(CallerError, match="lack required columns"):
         module.build(spark.range(3), tmp_path)
     (tmp_path / "file").touch()
     with pytest.raises(StoreError, match="cannot be written"):

@@ -100,7 +100,7 @@ def test_the_command_writes_groups_and_tells_what_it_left_out(spark: SparkSessio
     assert (body["owners"], body["events"], body["refused_events"]) == (2, 4, 1)
     rejected = [(Path(one["file"]).name, one["rows"], one["reason"]) for one in body["rejected_files"]]
     assert [one[:2] for one in rejected] == [("2.parquet", 1), ("3.parquet", 2), ("4.parquet", None)]
-    assert "column n is string, in the first file int64" in rejected[0][2]
+    assert "column n is string, but int64 in the first file" in rejected[0][2]
     assert "no column kind" in rejected[1][2] and "cannot be read" in rejected[2][2]
     assert "Rejected: 1 event that the catalogue's schema refuses" in result.stderr
     assert [group["size"] for group in body["groups"]] == [1, 2]

@@ -137,11 +137,11 @@ def test_a_killed_worker_costs_nothing(spark: SparkSession, place: Path, tmp_pat
 
 def test_what_cannot_be_matched_is_refused_at_once(spark: SparkSession, place: Path) -> None:
     frame = spark.read.parquet(str(place / "events"))
-    with pytest.raises(CallerError, match="names events is missing"):
+    with pytest.raises(CallerError, match="event id column is missing"):
         match_events(frame.drop("event_id"), place / "layout")
-    with pytest.raises(CallerError, match="no column of the events"):
+    with pytest.raises(CallerError, match="no event column matches"):
         match_events(frame.select("event_id"), place / "layout")
-    with pytest.raises(CallerError, match="cannot name events"):
+    with pytest.raises(CallerError, match="has an unsupported type"):
         match_events(frame, place / "layout", event_id="price")
     with pytest.raises(CallerError, match="no Parquet files"):
         match_files(spark, [str(place / "nothing")], place / "layout")

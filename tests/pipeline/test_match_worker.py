@@ -216,7 +216,7 @@ def test_what_is_wrong_with_a_file_costs_that_file_alone(tmp_path: Path) -> None
     assert set(told) == {"torn", "lacks", "other", "damaged", "absent"}
     assert told["torn"] == (0, "the file cannot be read as Parquet")
     assert told["lacks"] == (2, "the file has no column price")
-    assert told["other"] == (10, "the column price is string, in the first file int64")
+    assert told["other"] == (10, "the column price is string, but int64 in the first file")
     assert told["damaged"] == (3, "a row group cannot be read")
     whole = [(row["event_id"], row["id"]) for row in rows if row["reject"] is None]
     assert sorted(whole) == sorted(

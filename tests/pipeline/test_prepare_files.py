@@ -86,7 +86,7 @@ def test_parquet_files_that_are_damaged_or_of_another_type(spark: SparkSession, 
     assert found.without_column == ["name"]
     (raw / "c.parquet").unlink()
     pq.write_table(pa.table({"number": ["x"]}), raw / "c.parquet")
-    with pytest.raises(CallerError, match="several types"):
+    with pytest.raises(CallerError, match="conflicting types"):
         prepare_events(spark, [str(raw)], SCHEMA, str(tmp_path / "other"), mapping={"number": "n"})
     with pytest.raises(CallerError, match="none of the files can be read"):
         (raw / "c.parquet").write_bytes(b"nothing")

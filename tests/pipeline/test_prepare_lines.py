@@ -119,7 +119,7 @@ def test_a_table_of_lines_says_what_is_wrong_and_where() -> None:
     assert found[1] == [("name", '["a","b"]')]
     assert [len(each) for each in found[2:]] == [1, 1, 1]
     assert "not an object" in table[3]["_problems"][0]["reason"]
-    assert "no json document" in table[4]["_problems"][0]["reason"]
+    assert "not valid JSON" in table[4]["_problems"][0]["reason"]
     assert "two fields" in table[5]["_problems"][0]["reason"]
     assert all(row["count"] is None for row in table[1:])
 

@@ -119,7 +119,7 @@ def expected(kind: str, attribute: Attribute, given: Any) -> tuple[str | None, A
     elif kind == "text":
         value = meaning(given, attribute.domain)
         if isinstance(value, float) and math.isinf(value):
-            return "is a number beyond those of a double", None
+            return "is outside the range of a double", None
         if isinstance(value, int) and not -(2**63) <= value < 2**63:
             return "has domain", None
     try:
@@ -199,7 +199,7 @@ def test_every_other_type_is_refused_before_a_job_starts(spark: SparkSession) ->
             if domain in taken:
                 table.transform(judge)
                 continue
-            with pytest.raises(CallerError, match="takes none of it") as caught:
+            with pytest.raises(CallerError, match=r"which domain .* rejects") as caught:
                 table.transform(judge)
             assert caught.value.limit
 
@@ -243,12 +243,12 @@ def test_columns_are_mapped_by_name_and_path(spark: SparkSession) -> None:
     assert "s.c d" in caught.value.limit
     with pytest.raises(CallerError, match="same name"):
         raw.transform(map_columns({"a": "e.f"}))
-    with pytest.raises(CallerError, match="no column of a declared attribute"):
+    with pytest.raises(CallerError, match="no column matches a declared attribute"):
         raw.transform(validate(Schema((declared("zzz", DomainKind.FLOAT),))))
 
 
 def test_a_schema_with_event_types_is_refused() -> None:
     from pubsub_cluster.pipeline.prepare.tables import validate
 
-    with pytest.raises(CallerError, match="with event types are not prepared"):
+    with pytest.raises(CallerError, match="does not support schemas with event types"):
         validate(Schema.from_json({"types": []}))

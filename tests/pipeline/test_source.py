@@ -105,15 +105,15 @@ def test_what_is_asked_wrongly_is_refused() -> None:
     from pyspark.sql.types import LongType, StructField, StructType
 
     schema = StructType([StructField("price", LongType())])
-    with pytest.raises(CallerError, match="taken back"):
+    with pytest.raises(CallerError, match="cannot be overwritten"):
         ClusterSource({}).writer(schema, overwrite=True)
     with pytest.raises(CallerError, match="no such column"):
         ClusterSource({"json": "body"}).writer(schema, overwrite=False)
-    with pytest.raises(CallerError, match="`refused` is not known"):
+    with pytest.raises(CallerError, match="invalid value for the option `refused`"):
         ClusterSource({"refused": "no"}).writer(schema, overwrite=False)
-    with pytest.raises(CallerError, match="no number of seconds"):
+    with pytest.raises(CallerError, match="must be a number of seconds"):
         ClusterSource({"timeout": "soon"}).writer(schema, overwrite=False)
-    with pytest.raises(CallerError, match="whose notifications"):
+    with pytest.raises(CallerError, match="`owner` is required"):
         ClusterSource({}).simpleStreamReader(schema)
 
 

@@ -170,7 +170,7 @@ def test_what_cannot_be_streamed_is_refused_at_once(spark: SparkSession, tmp_pat
 
     write_folder(tmp_path / "layout", OLD)
     write_events(tmp_path / "events", 0)
-    with pytest.raises(CallerError, match="no stream"):
+    with pytest.raises(CallerError, match="not a streaming DataFrame"):
         match_stream(spark.range(1), tmp_path / "layout", tmp_path / "o", tmp_path / "c")
     shutil.rmtree(tmp_path / "layout")
     with pytest.raises(StoreError, match="no layout folder"):

@@ -108,7 +108,7 @@ class Measurement:
         try:
             return CostConstants(**self.values())
         except TypeError as error:
-            log.warning("constants of the cost model not measured, the defaults are taken: %s", error)
+            log.warning("invalid cost model measurement, using the defaults: %s", error)
             return DEFAULT_CONSTANTS
 
     def values(self) -> dict[str, float]:
@@ -119,6 +119,6 @@ class Measurement:
         try:
             found: dict[str, float] = json.loads(output)
         except ValueError as error:
-            log.warning("nothing was measured, the defaults are taken: %s", error)
+            log.warning("cost measurement failed, using the defaults: %s", error)
             return {}
         return found

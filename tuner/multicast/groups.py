@@ -232,9 +232,9 @@ def form_groups(
 def check_options(options: GroupOptions) -> None:
     """Raise `CallerError` for an option that is out of range."""
     if options.method not in METHODS:
-        raise CallerError("there is no such way to form groups", seen=options.method, limit=list(METHODS))
+        raise CallerError("unknown grouping method", seen=options.method, limit=list(METHODS))
     if options.measure not in MEASURES:
-        raise CallerError("there is no such measure of distance", seen=options.measure, limit=list(MEASURES))
+        raise CallerError("unknown distance measure", seen=options.measure, limit=list(MEASURES))
     if not 1 <= options.group_count <= options.kept_max:
         raise CallerError(
             "the number of groups is out of range",

@@ -83,10 +83,10 @@ def read_frequencies(path: Path) -> StoredFrequencies:
         facts = file.facts
         if facts["format"] != STATISTICS_FORMAT:
             raise StoreError(
-                "the statistics are of another version of pubsub-cluster",
+                "the statistics were written by another version of pubsub-cluster",
                 seen=facts["format"],
                 limit=STATISTICS_FORMAT,
-                remedy="Count them again with this version: pubsub-cluster pipeline statistics",
+                remedy="Recompute them with this version: pubsub-cluster pipeline statistics",
                 path=str(path),
             )
         columns = {name: file.column(name) for name in file.names()}

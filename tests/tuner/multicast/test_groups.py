@@ -330,7 +330,7 @@ def test_nobody_makes_no_groups() -> None:
     [
         (GroupOptions(0), "out of range"),
         (GroupOptions(9, 8), "1 to 8"),
-        (GroupOptions(1, 8, "k"), "no such way"),
+        (GroupOptions(1, 8, "k"), "unknown grouping method"),
     ],
 )
 def test_bad_options_are_refused(options: GroupOptions, message: str) -> None:
