@@ -11,15 +11,19 @@ from pubsub_cluster.cli.common import emit_json, json_option, note
 
 @click.command()
 @click.argument("workload", required=False)
-@click.option("--list", "as_list", is_flag=True, help="Name the workloads and the rivals.")
-@click.option("--subscriptions", type=click.IntRange(1), help="How many; else the workload's usual number.")
+@click.option("--list", "as_list", is_flag=True, help="List the workloads.")
+@click.option(
+    "--subscriptions", type=click.IntRange(1), help="Number of subscriptions [default: set by the workload]."
+)
 @click.option("--events", type=click.IntRange(1), help="Events per timed pass.")
-@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="What all is drawn from.")
-@click.option("--passes", type=click.IntRange(1), default=5, show_default=True, help="Turns that count.")
-@click.option("--rival", "rivals", multiple=True, help="Only these rivals; repeatable. `none` for none.")
-@click.option("--cluster", "with_cluster", is_flag=True, help="Measure a whole cluster through a client too.")
-@click.option("--shards", type=click.IntRange(1), default=2, show_default=True, help="Of --cluster.")
-@click.option("--replicas", type=click.IntRange(1), default=1, show_default=True, help="Of --cluster.")
+@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Random seed.")
+@click.option("--passes", type=click.IntRange(1), default=5, show_default=True, help="Timed passes.")
+@click.option("--rival", "rivals", multiple=True, help="Run only this baseline, or `none`; repeatable.")
+@click.option("--cluster", "with_cluster", is_flag=True, help="Also measure a cluster through a client.")
+@click.option("--shards", type=click.IntRange(1), default=2, show_default=True, help="Shards for --cluster.")
+@click.option(
+    "--replicas", type=click.IntRange(1), default=1, show_default=True, help="Replicas for --cluster."
+)
 @json_option
 def bench(
     workload: str | None,
@@ -36,9 +40,9 @@ def bench(
 ) -> None:
     """Measure matching on a named workload.
 
-    Subscriptions and events are drawn from the seed. The number of matches is asserted in every timed pass,
-    and by brute force on the first events. Rivals run in the same process, in turns; their ratio to the
-    kernel is the result, an absolute time is orientation.
+    Subscriptions and events are generated from the seed. The match count is checked in every timed pass,
+    and by brute force on the first events. Baselines are interleaved with the kernel in one process, so
+    their ratios to it are more reliable than the absolute times.
 
     \b
     Example:
@@ -57,7 +61,9 @@ def bench(
 
     unknown = set(rivals) - set(RIVALS) - {"none"}
     if unknown:
-        raise click.BadParameter(f"there is no rival {', '.join(sorted(unknown))}; see `bench --list`")
+        raise click.BadParameter(
+            f"there is no baseline {', '.join(sorted(unknown))}; choose from {', '.join(RIVALS)}"
+        )
     chosen = tuple(rival for rival in rivals if rival != "none") if rivals else tuple(RIVALS)
     shape = ClusterShape(shards, replicas) if with_cluster else None
     settings = Settings(subscriptions, events, seed, passes, chosen, shape)
@@ -111,10 +117,11 @@ def _text(report: dict[str, Any]) -> str:
     lines += [f"  {name:<24} not run: {reason}" for name, reason in report["skipped"].items()]
     if found := report.get("cluster"):
         lines += [
-            f"  cluster {found['shards']} x {found['replicas']}: {found['events_per_second']:,.0f} events/s, "
-            f"{found['share_of_kernels']:.0%} of as many kernels' rate",
+            f"  cluster {found['shards']} x {found['replicas']}: "
+            f"{found['events_per_second']:,.0f} events/s, {found['share_of_kernels']:.0%} of the "
+            "rate of as many bare kernels",
             f"    single events {found['single_events_per_second']:,.0f}/s; at {found['single_rate']:,}/s "
             f"p99 {found['single_p99_us'] / 1000:.2f} ms",
-            f"    {found['bytes_per_subscription']:.0f} bytes/subscription in all",
+            f"    {found['bytes_per_subscription']:.0f} bytes/subscription in total",
         ]
     return "\n".join(lines)

@@ -103,11 +103,13 @@ def refused_by_the_system(error: OSError) -> ReportedError:
     if error.filename is None and error.errno in NO_OUTPUT:
         say_no_more()
         told = PubSubError(
-            "the output cannot be written", seen=reason, remedy="Make room there, or send it elsewhere."
+            "the output cannot be written",
+            seen=reason,
+            remedy="Free some disk space, or redirect the output.",
         )
     else:
         what = "" if error.filename is None else f", at {os.fsdecode(error.filename)}"
-        told = PubSubError(f"the system refused what the command needs{what}", seen=reason)
+        told = PubSubError(f"a system call failed{what}", seen=reason)
     return ReportedError(told)
 
 
@@ -152,7 +154,7 @@ def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
 
     with_options = click.option(
         "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=10.0, show_default=True,
-        metavar="SECONDS", help="Longest wait for an answer.",
+        metavar="SECONDS", help="Maximum time to wait for a reply.",
     )(with_connect)  # fmt: skip
     with_options = click.option("--endpoint", help="ZeroMQ endpoint, instead of a data directory.")(
         with_options
@@ -219,7 +221,7 @@ def at_the_cluster(what: str) -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        note(f"The {what} goes on if it has begun; `pubsub-cluster status` tells of it.")
+        note(f"If the {what} has started, it continues in the cluster; see `pubsub-cluster status`.")
         raise
 
 

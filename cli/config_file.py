@@ -41,7 +41,7 @@ def read_settings(path: Path) -> dict[str, Any]:
     except (OSError, UnicodeDecodeError) as error:
         raise StartError(f"the configuration file cannot be read: {error}", seen=str(path)) from error
     except tomllib.TOMLDecodeError as error:
-        raise StartError(f"{path} is not TOML: {error}", remedy="Correct the file at that place.") from error
+        raise StartError(f"{path} is not TOML: {error}", remedy="Fix the syntax at that position.") from error
     kinds = {field.name: str(field.type) for field in fields(ClusterConfig)} | {WORKERS_KEY: "int"}
     _check_table(path, "", settings, kinds)
     if "limits" in settings:
@@ -103,7 +103,7 @@ def shards_and_replicas(workers: int | None, shards: int | None, replicas: int |
             "the number of workers is not shards times replicas",
             seen=f"workers={workers} shards={shards} replicas={replicas}",
             limit="workers = shards * replicas",
-            remedy="Give two of the three, or numbers that multiply.",
+            remedy="Specify only two of the three, or make them consistent.",
         )
     return (shards, workers // shards) if shards else (workers // known, known)
 
@@ -160,7 +160,7 @@ def _check_table(path: Path, prefix: str, given: Any, kinds: dict[str, str]) -> 
         wrong_bool = isinstance(value, bool) and kinds[key] != "bool"
         if expected is not None and (wrong_bool or not isinstance(value, expected)):
             raise StartError(
-                f"{path}: the value of {prefix}{key} is of another kind", seen=value, limit=kinds[key]
+                f"{path}: the value of {prefix}{key} has the wrong type", seen=value, limit=kinds[key]
             )
 
 

@@ -68,7 +68,7 @@ class LazyGroup(click.Group):
         """Find the command, with a suggestion when there is none of that name."""
         if args and args[0] not in COMMANDS and not args[0].startswith("-"):
             near = difflib.get_close_matches(args[0], COMMANDS, n=1)
-            hint = f"Did you mean {near[0]!r}?" if near else f"There are: {', '.join(COMMANDS)}."
+            hint = f"Did you mean {near[0]!r}?" if near else f"Commands: {', '.join(COMMANDS)}."
             ctx.fail(f"No such command {args[0]!r}. {hint}")
         return super().resolve_command(ctx, args)
 
@@ -91,8 +91,8 @@ class LazyGroup(click.Group):
 def cli() -> None:
     """Content-based publish/subscribe matching on one host.
 
-    Subscriptions are boolean expressions; every published event is answered with the subscriptions that it
-    matches, and their owners are told.
+    Subscriptions are Boolean expressions over event attributes. Publishing an event returns the
+    subscriptions that it matches and notifies their owners.
 
     \b
     A first session:

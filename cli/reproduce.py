@@ -12,14 +12,14 @@ from pubsub_cluster.cli.common import emit_json, json_option, note
 
 @click.command()
 @click.argument("figures", nargs=-1)
-@click.option("--list", "as_list", is_flag=True, help="Name the experiments.")
-@click.option("--all", "all_figures", is_flag=True, help="All of them.")
+@click.option("--list", "as_list", is_flag=True, help="List the experiments.")
+@click.option("--all", "all_figures", is_flag=True, help="Run all experiments.")
 @click.option(
     "--scale",
     type=click.Choice(["small", "paper"]),
     default="small",
     show_default=True,
-    help="Sizes: minutes on two cores, or the paper's.",
+    help="`small` takes minutes on two cores; `paper` uses the paper's sizes.",
 )
 @click.option(
     "--out",
@@ -27,16 +27,16 @@ from pubsub_cluster.cli.common import emit_json, json_option, note
     type=click.Path(file_okay=False, path_type=Path),
     default=Path("reproductions"),
     show_default=True,
-    help="Where CSV, PNG and verdicts go.",
+    help="Folder for the CSV, PNG and verdict files.",
 )
 @json_option
 def reproduce(
     figures: tuple[str, ...], as_list: bool, all_figures: bool, scale: str, folder: Path, as_json: bool
 ) -> None:
-    """Redraw figures of the papers and decide their claims.
+    """Reproduce the papers' experiments and test their claims.
 
-    Each experiment writes a CSV, a PNG, and its verdicts: whether a claim of the paper holds here, by the
-    condition that stands beside it. Needs networkx and matplotlib: pip install 'pubsub-cluster[reproduce]'.
+    Each experiment writes a CSV, a PNG and a verdict on whether each claim meets its stated criterion on
+    this machine. Needs networkx and matplotlib (the `reproduce` extra).
 
     \b
     Example:

@@ -30,7 +30,7 @@ WAIT_S_MAX = 3_600.0
 def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
     """Refuse what stands for a pipe elsewhere: a file of that name would be made."""
     if str(file) == "-":
-        raise click.BadParameter("'-' is no file: the cluster itself reads and writes it. Give it a name.")
+        raise click.BadParameter("'-' is not supported: the cluster opens the file itself. Give a path.")
     return file
 
 
@@ -41,8 +41,8 @@ def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
 def backup(connect: Callable[[], Client], file: Path, as_json: bool) -> None:
     """Write all subscriptions of a running cluster to FILE.
 
-    The backup is of one version of the catalogue, however much is changed meanwhile. FILE is on the cluster's
-    machine, complete when the command returns, and replaced only then.
+    The backup is a consistent snapshot, even while subscriptions change. FILE is a path on the cluster's
+    machine. An existing file is replaced only once the new backup is complete.
 
     \b
     Example:
@@ -55,15 +55,15 @@ def backup(connect: Callable[[], Client], file: Path, as_json: bool) -> None:
 
 @click.command()
 @click.argument("file", type=FILE, callback=_named)
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @cluster_options
 @json_option
 def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool) -> None:
-    """Replace all subscriptions of a running cluster by those of FILE.
+    """Replace all subscriptions with those in the backup FILE.
 
-    Subscriptions that are not in the backup are gone, those that are have their ids, handles, owners,
-    windows and expressions from it. FILE is checked first: when it is refused, nothing is changed.
-    The cluster begins another life and is away for some seconds; clients wait, and send again.
+    Ids, handles, owners, validity windows and expressions are restored. Subscriptions that are not in the
+    backup are removed. FILE is validated first, and nothing changes if it is invalid. The cluster restarts,
+    which takes a few seconds; clients wait and retry.
 
     \b
     Example:
@@ -78,16 +78,17 @@ def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool)
 
 @click.command()
 @click.option(
-    "--sample", type=click.IntRange(min=0), help="Subscriptions compared one by one [default: 1000]."
+    "--sample", type=click.IntRange(min=0), help="Number of subscriptions to compare in full [default: 1000]."
 )
 @cluster_options
 @json_option
 @click.pass_context
 def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None, as_json: bool) -> None:
-    """Compare what is durable, the catalogue in memory, and the answers of the layout.
+    """Check that storage, catalogue and index agree.
 
-    Ids, handles and owners of all subscriptions; expressions of a sample, and what the layout answers for
-    events made from them against a plain evaluation. Prints one line of counts; exit code 1 on a difference.
+    Compares the ids, handles and owners of all subscriptions on disk and in memory. For a sample, it also
+    compares the expressions, and checks the index against direct evaluation on generated events. Prints a
+    one-line summary. The exit code is 1 if anything differs.
 
     \b
     Example:
@@ -118,7 +119,7 @@ def _confirm() -> None:
     except click.Abort:
         if sys.stdin.isatty():
             raise
-        raise click.UsageError("nobody is there to ask: give --yes") from None
+        raise click.UsageError("cannot ask for confirmation without a terminal: pass --yes") from None
     if not is_wanted:
         raise click.Abort
 

@@ -13,10 +13,10 @@ from pubsub_cluster.cli.common import EXIT_ERROR, data_option, emit_json, json_o
 @data_option
 @json_option
 def doctor(data_dir: Path | None, as_json: bool) -> None:
-    """Check what this machine lacks.
+    """Check that this machine can run a cluster.
 
-    Looks at shared memory, CPUs, pinning, packages, directories and Java. Each line is ok, warning or
-    missing, with the remedy. The exit code is 1 only when a cluster cannot start.
+    Checks shared memory, CPUs, pinning, packages, directories and Java. Each result is ok, warning or
+    missing, with a remedy. The exit code is 1 only if a cluster cannot start.
 
     \b
     Example:

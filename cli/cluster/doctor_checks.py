@@ -94,7 +94,7 @@ def check_python() -> Finding:
     """The interpreter and the system."""
     seen = f"{sys.version.split()[0]} on {sys.platform}"
     if sys.platform != "linux":
-        return Finding("python", MISSING, seen, "Run it on Linux: shared memory and pinning are Linux's.")
+        return Finding("python", MISSING, seen, "Use Linux, which shared memory and CPU pinning require.")
     if sys.version_info < PYTHON_MIN:
         return Finding("python", MISSING, seen, f"Install Python {'.'.join(map(str, PYTHON_MIN))} or newer.")
     return Finding("python", OK, seen)
@@ -106,7 +106,9 @@ def check_packages() -> Finding:
     absent = [name for name, version in versions.items() if version is None]
     seen = ", ".join(f"{name} {version}" for name, version in versions.items() if version)
     if absent:
-        return Finding("packages", MISSING, f"without {', '.join(absent)}", f"pip install {' '.join(absent)}")
+        return Finding(
+            "packages", MISSING, f"not installed: {', '.join(absent)}", f"pip install {' '.join(absent)}"
+        )
     return Finding("packages", OK, seen)
 
 
@@ -138,9 +140,9 @@ def check_cpus(cgroup: Path = Path("/sys/fs/cgroup")) -> Finding:
         seen += f", quota {quota:g}"
     remedy = "Give the container more CPU, or start with fewer workers: --workers."
     if quota is not None and quota < allowed:
-        return Finding("cpus", WARNING, seen + ": workers will be paused by the quota", remedy)
+        return Finding("cpus", WARNING, seen + ": the quota will throttle the workers", remedy)
     if allowed < 2:
-        return Finding("cpus", WARNING, seen + ": workers and coordinator share one", remedy)
+        return Finding("cpus", WARNING, seen + ": workers and coordinator share one CPU", remedy)
     return Finding("cpus", OK, seen)
 
 
@@ -205,9 +207,9 @@ def check_data_dir(data_dir: Path) -> Finding:
         with tempfile.TemporaryDirectory(dir=parent, prefix=".pubsub-doctor-"):
             pass
     except OSError as error:
-        seen = f"{data_dir} cannot be made: {parent}: {error.strerror}"
+        seen = f"{data_dir} cannot be created: {parent}: {error.strerror}"
         return Finding(name, MISSING, seen, "Choose another directory with --data.")
-    return Finding(name, OK, f"{data_dir} will be made")
+    return Finding(name, OK, f"{data_dir} will be created")
 
 
 def check_open_files() -> Finding:
@@ -220,7 +222,7 @@ def check_open_files() -> Finding:
     if soft < FILES_MIN:
         return Finding("open files", MISSING, f"{seen}, {FILES_MIN} needed", remedy)
     if soft < FILES_GOOD:
-        return Finding("open files", WARNING, f"{seen}: few clients at once", remedy)
+        return Finding("open files", WARNING, f"{seen}, which limits concurrent clients", remedy)
     return Finding("open files", OK, seen)
 
 
@@ -229,7 +231,7 @@ def check_demo() -> Finding:
     absent = [name for name in DEMO_PACKAGES if importlib.util.find_spec(name) is None]
     if absent:
         remedy = "pip install 'pubsub-cluster[demo]'"
-        return Finding("demo", MISSING, f"without {', '.join(absent)}", remedy, required=False)
+        return Finding("demo", MISSING, f"not installed: {', '.join(absent)}", remedy, required=False)
     return Finding("demo", OK, "flight data and matplotlib are installed", required=False)
 
 

@@ -15,21 +15,21 @@ if TYPE_CHECKING:
 
 
 @click.command()
+@click.option("--shards", type=click.IntRange(1), help="Catalogue partitions, matched in parallel.")
 @click.option(
-    "--shards", type=click.IntRange(1), help="Parts of the catalogue that one batch visits at once."
+    "--replicas", type=click.IntRange(1), help="Workers per shard; batches are balanced across them."
 )
-@click.option("--replicas", type=click.IntRange(1), help="Groups of shards that batches are spread over.")
 @click.option("--wait/--no-wait", default=True, help="Wait until it is done [default: wait].")
 @cluster_options
 @json_option
 def resize(
     connect: Callable[[], Client], shards: int | None, replicas: int | None, wait: bool, as_json: bool
 ) -> None:
-    """Change the number of workers; what is not given stays as it is.
+    """Change the number of workers of a running cluster.
 
-    No batch is lost or answered twice: new workers start beside the old ones and take over when they are
-    ready. The new size lasts until the cluster stops; `start --shards --replicas`, or the configuration file,
-    say what it starts with.
+    An omitted option keeps its current value. New workers start alongside the old ones and replace them
+    once ready, so no batch is lost or answered twice. The new size lasts until the cluster stops; set the
+    initial size with `start --shards --replicas` or in the configuration file.
 
     \b
     Example:
@@ -37,7 +37,7 @@ def resize(
       pubsub-cluster resize --replicas 1
     """
     if shards is None and replicas is None:
-        raise click.UsageError("Say what to change: --shards, --replicas or both.")
+        raise click.UsageError("Specify --shards, --replicas or both.")
     with connect() as client, at_the_cluster("resize"):
         found = client.resize(shards, replicas, wait=wait)
     if as_json:
@@ -53,7 +53,7 @@ def sentence(found: dict[str, Any]) -> str:
 
     shape = _shape(found)
     if found["resizing"] is not None:
-        return f"{shape} go on until {_shape(found['resizing'])} are ready."
+        return f"Resizing from {shape} to {_shape(found['resizing'])}."
     workers = found["workers"]
     ready = sum(bool(worker["ready"]) for worker in workers)
     return f"{shape}: {ready} of {counted(len(workers), 'worker')} ready."

@@ -21,12 +21,13 @@ VALUES_SHOWN = 8
 
 @click.group()
 def schema() -> None:
-    """Show the schema, or extend it while the cluster works.
+    """Show or extend the schema of a running cluster.
 
-    Where events have types, each event says in `event_type` which it is of, one or several, and is checked
-    against them. Publishers may add what they need: domains, attributes, optional attributes of a type, and
-    types. Nothing is taken away, so events that were valid and subscriptions that were made stay so. Events
-    have types in a cluster that was started with a schema that has "types", be they none: {"types": []}.
+    You can add domains, attributes, event types, and optional attributes of a type. Nothing can be removed,
+    so existing events and subscriptions stay valid.
+
+    To enable event types, start the cluster with a schema that has a "types" key, even an empty list:
+    {"types": []}. Each event then names one or more types in `event_type` and is validated against them.
 
     \b
     Example:
@@ -55,8 +56,10 @@ def show(connect: Callable[[], Client], as_json: bool) -> None:
 @schema.command("add-domain")
 @click.argument("name")
 @click.argument("kind", type=click.Choice(KINDS))
-@click.option("--value", "values", multiple=True, help="A word, in order, or a path of a tree; repeatable.")
-@click.option("--ordered", is_flag=True, help="The order of the words is meant: < <= > >= compare by it.")
+@click.option(
+    "--value", "values", multiple=True, help="Enumerated value (in order) or hierarchy path; repeatable."
+)
+@click.option("--ordered", is_flag=True, help="Let < <= > >= compare values in the order given.")
 @cluster_options
 @json_option
 def add_domain(
@@ -67,7 +70,7 @@ def add_domain(
     ordered: bool,
     as_json: bool,
 ) -> None:
-    """Add the domain NAME, for attributes to be declared by.
+    """Add the domain NAME, for use in attribute declarations.
 
     Another domain may have the same values; the name must be new.
 
@@ -86,11 +89,11 @@ def add_domain(
 @schema.command("add-attribute")
 @click.argument("name")
 @click.option("--domain", required=True, help="A kind (float, string ...) or the name of an added domain.")
-@click.option("--unique", is_flag=True, help="No event has several values of it, whatever its types are.")
+@click.option("--unique", is_flag=True, help="Allow at most one value per event, in every event type.")
 @cluster_options
 @json_option
 def add_attribute(connect: Callable[[], Client], name: str, domain: str, unique: bool, as_json: bool) -> None:
-    """Add the attribute NAME, for types to have.
+    """Declare the attribute NAME.
 
     \b
     Example:
@@ -104,13 +107,13 @@ def add_attribute(connect: Callable[[], Client], name: str, domain: str, unique:
 @schema.command("extend-type")
 @click.argument("event_type", metavar="TYPE")
 @click.argument("attribute")
-@click.option("--multiple", is_flag=True, help="An event may have several values of it.")
+@click.option("--multiple", is_flag=True, help="Allow several values per event.")
 @cluster_options
 @json_option
 def extend_type(
     connect: Callable[[], Client], event_type: str, attribute: str, multiple: bool, as_json: bool
 ) -> None:
-    """Give TYPE one more ATTRIBUTE, which is optional: events without it stay valid.
+    """Add an optional ATTRIBUTE to the event type TYPE.
 
     \b
     Example:
@@ -124,7 +127,7 @@ def extend_type(
 @click.argument("name")
 @click.option("--mandatory", multiple=True, help="An attribute that its events must have; repeatable.")
 @click.option("--optional", multiple=True, help="An attribute that its events may have; repeatable.")
-@click.option("--multiple", multiple=True, help="One of these that may have several values; repeatable.")
+@click.option("--multiple", multiple=True, help="An attribute that may have several values; repeatable.")
 @cluster_options
 @json_option
 def add_type(
@@ -161,7 +164,7 @@ def page(found: Schema) -> str:
     if found.types is None:
         lines.append("Events have no types.")
     else:
-        lines.append("Event types:" if found.types.types else "Events have types; there are none yet.")
+        lines.append("Event types:" if found.types.types else "Event types are enabled, but none is defined.")
         for each in found.types.types:
             words = ", ".join(_attribute_in_words(item) for item in each.attributes)
             lines.append(f"  {each.name}: {words or 'no attributes'}")

@@ -47,41 +47,41 @@ LOG_TAIL_LINES = 8
 
 @click.command()
 @click.option("--workers", type=click.IntRange(1), help="Worker processes: shards times replicas.")
+@click.option("--shards", type=click.IntRange(1), help="Catalogue partitions, matched in parallel.")
 @click.option(
-    "--shards", type=click.IntRange(1), help="Parts of the catalogue that one batch visits at once."
+    "--replicas", type=click.IntRange(1), help="Workers per shard; batches are balanced across them."
 )
-@click.option("--replicas", type=click.IntRange(1), help="Groups of shards that batches are spread over.")
 @data_option
 @click.option(
     "--config",
     "config_file",
     type=click.Path(path_type=Path, dir_okay=False, exists=True),
-    help="Settings in TOML; options given here win.",
+    help="TOML configuration file; command-line options override it.",
 )
-@click.option("--schema", help="File with the declared attributes, in JSON.")
+@click.option("--schema", help="JSON schema file that declares the attributes.")
 @click.option(
     "--engine",
     metavar="NAME",
-    help="Match by a matcher of the papers, for small catalogues: naive, s-tree, ... [default: layout].",
+    help="Use an algorithm from the papers, for small catalogues: naive, s-tree, ... [default: layout].",
 )
 @click.option(
     "--layout",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
-    help="Layout folder (pipeline build) that an empty data directory takes its subscriptions from.",
+    help="Initialise an empty data directory from this layout folder (see `pipeline build`).",
 )
 @click.option(
     "--listen",
     metavar="tcp://HOST:PORT",
-    help="Let clients connect there too, and to the next port; for trusted networks only.",
+    help="Also accept clients on this port and the next; for trusted networks only.",
 )
-@click.option("--durability", type=click.Choice(["full", "normal"]), help="Survive a power loss, or a crash.")
+@click.option(
+    "--durability",
+    type=click.Choice(["full", "normal"]),
+    help="`full` survives a power loss, `normal` only a process crash.",
+)
 @click.option("--pin/--no-pin", default=None, help="Bind each worker to a CPU of its own [default: pin].")
-@click.option(
-    "--detach", is_flag=True, help="Return when the cluster is ready; it goes on in the background."
-)
-@click.option(
-    "--supervise", is_flag=True, help="Start the coordinator again when it ends without being told to."
-)
+@click.option("--detach", is_flag=True, help="Run in the background; return once the cluster is ready.")
+@click.option("--supervise", is_flag=True, help="Restart the coordinator if it exits unexpectedly.")
 @click.option(
     "--log-level",
     type=click.Choice(LEVELS, case_sensitive=False),
@@ -110,7 +110,7 @@ def start(
 ) -> None:
     """Start a cluster; Ctrl-C stops it.
 
-    Without numbers, two shards (one on a single CPU) are started for every two CPUs that may be used.
+    By default there are two shards (one on a single CPU) and one replica for every two available CPUs.
 
     \b
     Example:
@@ -127,8 +127,8 @@ def start(
       [limits]
       events_per_batch_max = 10000
 
-    All settings, and the schema file: docs/reference/configuration.md. Where systemd or the like starts a
-    coordinator again, --supervise is not needed: docs/operations/deploy.md.
+    See docs/reference/configuration.md for all settings and the schema file. --supervise is not needed
+    under a service manager such as systemd: see docs/operations/deploy.md.
     """
     from pubsub_cluster.cli.config_file import cluster_config, read_settings
     from pubsub_cluster.language.errors import StartError
@@ -288,7 +288,7 @@ def _tail(log: Path) -> str:
 @cluster_options
 @json_option
 def stop(connect: Callable[[], Client], as_json: bool) -> None:
-    """Stop a cluster; wait until it is gone.
+    """Stop a cluster and wait for its processes to exit.
 
     Accepted batches are answered first; every acknowledged subscription is kept for the next start.
 
@@ -305,7 +305,7 @@ def stop(connect: Callable[[], Client], as_json: bool) -> None:
     left = _wait_gone(pids, STOP_WAIT_S_MAX)
     if left:
         raise ClusterError(
-            "the cluster was told to stop but some of its processes are still there",
+            "some cluster processes are still running after the stop request",
             seen=", ".join(f"{name} {pid}" for name, pid in left.items()),
             limit=f"{STOP_WAIT_S_MAX:.0f} s",
             remedy="A process that hangs can be killed: no acknowledged change is lost.",
@@ -314,8 +314,8 @@ def stop(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json({"stopped": True, "seconds": seconds, "pids": pids})
     else:
-        gone = "process is" if len(pids) == 1 else "processes are"
-        click.echo(f"Stopped in {seconds:.1f} s; {len(pids)} {gone} gone.")
+        gone = "process" if len(pids) == 1 else "processes"
+        click.echo(f"Stopped in {seconds:.1f} s; {len(pids)} {gone} exited.")
 
 
 def _wait_gone(pids: dict[str, int], wait_s: float) -> dict[str, int]:

@@ -22,18 +22,18 @@ KINDS = ("subscription", "owner", "group")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @click.option(
     "--top", type=click.IntRange(1, 1_000), default=20, show_default=True,
-    help="Without names: so many of those with the highest counts.",
+    help="Number of entries to show, highest counts first, when no NAME is given.",
 )  # fmt: skip
 @cluster_options
 @json_option
 def stats(
     connect: Callable[[], Client], kind: StatsKind, names: tuple[str, ...], top: int, as_json: bool
 ) -> None:
-    """Show counters of subscriptions, owners or groups since the cluster was started.
+    """Show counters per subscription, owner or multicast group.
 
-    A subscription has the number of its matches and the time of the last one; an owner those of its
-    subscriptions, what was sent to it, and the messages to its groups that had nothing for it (wasted
-    receipts); a multicast group what was sent to it.
+    Counters start at zero when the cluster starts. For a subscription: its match count and last match time.
+    For an owner: the same over all its subscriptions, the notifications sent, and the multicast messages
+    that held no match for it (wasted receipts). For a multicast group: the traffic sent to it.
 
     \b
     Example:
@@ -45,7 +45,7 @@ def stats(
     if wanted and kind == "group":
         others = [name for name in names if not name.isdecimal()]
         if others:
-            raise click.BadParameter(f"groups have numbers, and {others[0]!r} is none.", param_hint="NAME")
+            raise click.BadParameter(f"{others[0]!r} is not a group number.", param_hint="NAME")
         wanted = [int(name) for name in names]
     with connect() as client:
         items = client.stats(kind, wanted, top=top)
@@ -54,7 +54,7 @@ def stats(
     elif items:
         click.echo(_table(items))
     else:
-        note(f"Nothing is counted yet of any such {kind}.")
+        note(f"No {kind} counters found.")
 
 
 def _table(items: list[dict[str, Any]]) -> str:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.option("--all", "show_all", is_flag=True, help="Print every field, worker and segment.")
-@click.option("--prometheus", "as_metrics", is_flag=True, help="Print metrics as Prometheus reads them.")
+@click.option("--prometheus", "as_metrics", is_flag=True, help="Print metrics in the Prometheus format.")
 @cluster_options
 @json_option
 def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_json: bool) -> None:
@@ -33,7 +33,7 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
       pubsub-cluster status --prometheus > /var/lib/node_exporter/pubsub_cluster.prom
     """
     if as_metrics and as_json:
-        raise click.UsageError("--prometheus and --json are two forms of one output: choose one")
+        raise click.UsageError("--prometheus and --json are mutually exclusive: choose one")
     with connect() as client:
         found = client.status()
     if as_metrics:

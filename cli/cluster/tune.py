@@ -26,33 +26,33 @@ UNITS = {
     "_cost_of_slots": " ns",
 }
 WORDS = {
-    "pending": "generation to come",
-    "in_use": "batches under way in generation",
+    "pending": "pending generation",
+    "in_use": "batches in flight by generation",
     "base_rows": "subscriptions in the layout",
-    "delta_rows": "subscriptions not in it yet",
+    "delta_rows": "subscriptions in the delta",
     "kernel_us_per_task": "time per task in the layout",
-    "delta_us_per_task": "time per task outside it",
-    "sampled_events": "events looked at",
-    "statistics": "tables are chosen by",
-    "constants": "nanoseconds per step, measured here",
+    "delta_us_per_task": "time per task in the delta",
+    "sampled_events": "events sampled",
+    "statistics": "statistics source",
+    "constants": "measured nanoseconds per step",
     "delivery": "nanoseconds per delivery",
-    "partitions_per_shard": "parts of the layout by shard",
-    "reason": "built because",
-    "seconds": "built within",
-    "version": "version of the catalogue",
+    "partitions_per_shard": "partitions per shard",
+    "reason": "reason",
+    "seconds": "elapsed time",
+    "version": "catalogue version",
     "largest_cluster": "subscriptions in the largest cluster",
     "programs": "stored as Boolean programs",
     "expected_cost_per_event": "expected cost per event",
-    "expected_cost_of_slots": "of it in slots",
+    "expected_cost_of_slots": "expected cost of slots",
     "observed_cost_per_event": "observed cost per event",
-    "observed_cost_of_slots": "of it in slots, observed",
+    "observed_cost_of_slots": "observed cost of slots",
     "observed_events": "events observed",
     "table_count": "hash tables",
     "size_bytes": "size",
-    "build_ms": "time to build",
-    "build_cpu_ms": "of it on a processor",
-    "write_ms": "time to write",
-    "tables_chosen_anew": "tables chosen anew because",
+    "build_ms": "build time",
+    "build_cpu_ms": "build CPU time",
+    "write_ms": "write time",
+    "tables_chosen_anew": "reason for replanning tables",
 }
 SWITCH = {"off": "0", "on": "1"}
 TABLES_SHOWN = 24
@@ -64,15 +64,15 @@ TABLE_COLUMNS = {
     "expected_cost": "expected ns",
     "observed_cost": "observed ns",
     "observed_probes": "probes",
-    "observed_places": "clusters met",
+    "observed_places": "clusters hit",
     "observed_candidates": "candidates",
 }
 HISTORY_COLUMNS = {
     "generation": "generation",
-    "reason": "built because",
+    "reason": "reason",
     "subscriptions": "subscriptions",
     "clusters": "clusters",
-    "seconds": "within",
+    "seconds": "elapsed",
     "size_bytes": "size",
     "error": "error",
 }
@@ -84,10 +84,11 @@ FIGURES_APART = ("kind", "attributes", "moved")
 
 @click.group()
 def tune() -> None:
-    """Show the layout, or build a new one.
+    """Inspect, rebuild and tune the index.
 
-    A layout is one immutable, complete index of the subscriptions; its number is its generation. New
-    layouts are built aside and swapped in between two batches.
+    A layout is an immutable index of the subscriptions, numbered by its generation. New layouts are built
+    in the background and swapped in between batches. Subscriptions added since the last build are matched
+    separately, in the delta.
 
     \b
     Example:
@@ -100,7 +101,7 @@ def tune() -> None:
 @cluster_options
 @json_option
 def show(connect: Callable[[], Client], as_json: bool) -> None:
-    """Show the current generation and what is not in it yet.
+    """Show the active layout, the delta and recent builds.
 
     \b
     Example:
@@ -119,9 +120,9 @@ def show(connect: Callable[[], Client], as_json: bool) -> None:
 @cluster_options
 @json_option
 def now(connect: Callable[[], Client], wait: bool, as_json: bool) -> None:
-    """Have a new generation built for the current subscriptions and events.
+    """Rebuild the index for current subscriptions and events.
 
-    Waits until it answers and says what it holds.
+    Waits until the new generation is active, then prints a summary.
 
     \b
     Example:
@@ -134,7 +135,7 @@ def now(connect: Callable[[], Client], wait: bool, as_json: bool) -> None:
     if as_json:
         emit_json(asked if built is None else {**asked, "generation": built["generation"], "built": built})
     elif built is None:
-        click.echo(f"Asked for a new generation; {asked['generation']} answers until it is there.")
+        click.echo(f"Rebuild requested; generation {asked['generation']} stays active until it finishes.")
     else:
         click.echo(sentence(built))
 
@@ -145,20 +146,21 @@ def now(connect: Callable[[], Client], wait: bool, as_json: bool) -> None:
 @cluster_options
 @json_option
 def set_value(connect: Callable[[], Client], name: str, value: str, as_json: bool) -> None:
-    """Change a setting while the cluster works; it is kept in the data directory and holds after a restart.
+    """Change a tuner setting of a running cluster.
 
-    VALUE is a number, or `default`: what the cluster was started with; bm_max, b_min, rp_min and
-    multicast_threshold then follow from measured costs (`auto` says the same).
+    The setting is saved in the data directory and survives restarts. VALUE is a number, or `default` (also
+    `auto`) for the value the cluster was started with. By default bm_max, b_min, rp_min and
+    multicast_threshold are derived from measured costs.
 
     \b
-    bm_max             checks per event of a cluster, from which on its subscriptions may move
-    b_min              subscriptions below which a table is given up
-    rp_min             subscriptions that a new table must be able to take over
-    retune_interval_s  least seconds between two generations for better statistics alone
-    self_check_rows    subscriptions that an event a second is checked against (0: none)
-    multicast_threshold  share of a group, interested, from which on it gets an event
-    multicast_groups   most groups of listeners (0: none)
-    tree               accepted for compatibility; has no effect (see `start --engine s-tree`)
+      bm_max               checks per event at which a clause cluster is redistributed
+      b_min                minimum subscriptions to keep a hash table
+      rp_min               minimum subscriptions to create a hash table
+      retune_interval_s    minimum seconds between rebuilds caused only by new statistics
+      self_check_rows      subscriptions checked against one event per second (0: off)
+      multicast_threshold  minimum fraction of interested members for multicast
+      multicast_groups     maximum number of multicast groups (0: off)
+      tree                 accepted for compatibility; has no effect (see `start --engine s-tree`)
 
     \b
     Example:
@@ -178,11 +180,11 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
 @cluster_options
 @json_option
 def freeze(connect: Callable[[], Client], as_json: bool) -> None:
-    """Leave the tables as they are: generations are built with them until `tune thaw`, after a restart too.
+    """Keep the current choice of hash tables until `tune thaw`.
 
-    New subscriptions go to the tables that there are. Of an attribute that is looked up by cell the number of
-    slices stays, while where they begin follows its constants. Before the first layout, that one's tables are
-    kept.
+    Rebuilds continue, but put new subscriptions in the existing tables. An attribute indexed by range keeps
+    its number of slices, though their boundaries still adapt. If there is no layout yet, the tables of the
+    first one are kept. The setting survives restarts.
 
     \b
     Example:
@@ -196,7 +198,7 @@ def freeze(connect: Callable[[], Client], as_json: bool) -> None:
 @cluster_options
 @json_option
 def thaw(connect: Callable[[], Client], as_json: bool) -> None:
-    """Let the tables follow subscriptions and events again.
+    """Let the tuner adapt the hash tables again.
 
     \b
     Example:
@@ -236,9 +238,9 @@ tune.add_command(import_statistics)
 @cluster_options
 @json_option
 def show_log(connect: Callable[[], Client], as_json: bool) -> None:
-    """Show what the tuner decided about tables, and the figures that led to it.
+    """Show the tuner's decisions about hash tables, with reasons.
 
-    Of each generation that is remembered the last decisions, oldest first.
+    Lists the last decisions of each recent generation, oldest first.
 
     \b
     Example:
@@ -262,7 +264,7 @@ def decision_page(decisions: list[dict[str, Any]]) -> str:
     from pubsub_cluster.cli.output.render import number, table, terminal_width
 
     if not decisions:
-        return "No decision yet: tables are as they were chosen when the layout was built."
+        return "No decision yet: the tables have not changed since they were first chosen."
     rows = []
     for decision in decisions:
         apart = {"generation", *FIGURES_APART}
@@ -294,7 +296,7 @@ def await_generation(client: Client, before: int) -> dict[str, Any]:
         if current > before:
             return history.get(current) or {"generation": current}
         failed = [record for number, record in history.items() if number > before and "error" in record]
-        goes_on = f"Generation {current} goes on answering; `pubsub-cluster tune show` says more."
+        goes_on = f"Generation {current} stays active; see `pubsub-cluster tune show`."
         if failed:
             error = error_from_dict(failed[-1]["error"])
             raise ClusterError(
@@ -305,7 +307,7 @@ def await_generation(client: Client, before: int) -> dict[str, Any]:
             )
         if time.monotonic() > until:
             raise ClusterError(
-                "the new generation did not come in time", limit=f"{WAIT_S_MAX:.0f} s", remedy=goes_on
+                "timed out waiting for the new generation", limit=f"{WAIT_S_MAX:.0f} s", remedy=goes_on
             )
         time.sleep(POLL_S)
 
@@ -314,10 +316,10 @@ def sentence(built: dict[str, Any]) -> str:
     """Return what was built as a sentence."""
     from pubsub_cluster.cli.output.render import counted, size
 
-    text = f"Generation {built['generation']} answers"
+    text = f"Index rebuilt as generation {built['generation']}"
     if "subscriptions" in built:
         text += f": {counted(built['subscriptions'], 'subscription')}"
-        text += f" in {counted(built['clusters'], 'cluster')}" if "clusters" in built else ""
+        text += f" in {counted(built['clusters'], 'clause cluster')}" if "clusters" in built else ""
         text += f", {size(built['size_bytes'])}" if "size_bytes" in built else ""
     return text + (f", built in {built['seconds']:.2g} s." if "seconds" in built else ".")
 
@@ -339,14 +341,14 @@ def page(found: dict[str, Any]) -> str:
     parts = [fields(_in_words(found))]
     if settings:
         words = settings_in_words(settings)
-        parts.append(f"  settings; `tune set` changes them\n{fields(words, '    ', are_words=False)}")
+        parts.append(f"  settings (change with `tune set`)\n{fields(words, '    ', are_words=False)}")
     if layout:
         layout.pop("generation", None)
-        parts.append(f"  the layout\n{fields(_in_words(layout), '    ')}")
+        parts.append(f"  active layout\n{fields(_in_words(layout), '    ')}")
     if tables:
         names = [name for name in TABLE_COLUMNS if name == "key" or any(name in found for found in tables)]
         rows = [[_table_cell(name, found) for name in names] for found in tables[:TABLES_SHOWN]]
-        title = "  its hash tables, the dearest first; per event"
+        title = "  hash tables, by descending cost per event"
         if len(tables) > TABLES_SHOWN:
             title += f" ({TABLES_SHOWN} of {len(tables)}; --json has them all)"
         headers = [TABLE_COLUMNS[name] for name in names]
@@ -355,7 +357,7 @@ def page(found: dict[str, Any]) -> str:
         names = [name for name in HISTORY_COLUMNS if any(name in record for record in history)]
         rows = [[_cell(name, record.get(name)) for name in names] for record in history]
         headers = [HISTORY_COLUMNS[name] for name in names]
-        parts.append(f"  generations so far\n{table(headers, rows, '    ', terminal_width())}")
+        parts.append(f"  recent generations\n{table(headers, rows, '    ', terminal_width())}")
     return "\n\n".join(parts)
 
 

@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 
 @click.command("import-statistics")
 @click.argument("folder", required=False, metavar="[DIR]", type=click.Path(path_type=Path))
-@click.option("--clear", is_flag=True, help="Choose tables by a sample of the events that come, again.")
+@click.option("--clear", is_flag=True, help="Go back to sampling the published events.")
 @cluster_options
 @json_option
 def import_statistics(connect: Callable[[], Client], folder: Path | None, clear: bool, as_json: bool) -> None:
-    """Choose tables by the statistics in DIR, which `pipeline statistics` has counted.
+    """Tune the index with the output of `pipeline statistics`.
 
-    They take the place of the cluster's own sample until `--clear`, after a restart too; they are copied into
-    the data directory. A new generation is built with them.
+    The statistics in DIR are copied to the data directory and a rebuild starts. They replace the cluster's
+    own event sample, across restarts, until you run this command with --clear.
 
     \b
     Example:
@@ -41,7 +41,7 @@ def import_statistics(connect: Callable[[], Client], folder: Path | None, clear:
     if as_json:
         emit_json({"statistics": found})
     else:
-        click.echo(f"Tables are chosen by {statistics_in_words(found)}; a new generation is built.")
+        click.echo(f"Rebuilding the index with {statistics_in_words(found)}.")
 
 
 def statistics_in_words(found: dict[str, Any] | None) -> str:
@@ -49,6 +49,6 @@ def statistics_in_words(found: dict[str, Any] | None) -> str:
     from pubsub_cluster.cli.output.render import counted
 
     if found is None:
-        return "a sample of the events that come"
+        return "a sample of the published events"
     since = instant_text(found["imported_us"])
     return f"statistics of {counted(found['events'], 'event')}, imported from {found['source']} at {since}"

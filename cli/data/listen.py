@@ -15,18 +15,24 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client
     from pubsub_cluster.client.listener import Listener
 
-SILENCE_NOTE = "The connection to the cluster is lost; waiting until it is back. Ctrl-C ends it."
-RETURN_NOTE = "The connection to the cluster is back."
+SILENCE_NOTE = "Lost the connection to the cluster; reconnecting. Press Ctrl-C to stop."
+RETURN_NOTE = "Reconnected to the cluster."
 
 
 @click.command()
 @click.argument("owner", required=False)
-@click.option("--unmatched", is_flag=True, help="Instead of an owner: events that match nobody.")
-@click.option("--count", type=click.IntRange(1), help="End after so many notifications.")
+@click.option("--unmatched", is_flag=True, help="Print the events that match no subscription.")
+@click.option("--count", type=click.IntRange(1), help="Exit after this many notifications.")
 @click.option(
-    "--idle", "idle_s", type=click.FloatRange(min=0.0), metavar="SECONDS", help="End after such a silence."
+    "--idle",
+    "idle_s",
+    type=click.FloatRange(min=0.0),
+    metavar="SECONDS",
+    help="Exit after being idle this long.",
 )
-@click.option("--durable", metavar="NAME", help="As a durable receiver: what it was not told is kept for it.")
+@click.option(
+    "--durable", metavar="NAME", help="Durable receiver name; notifications are kept while offline."
+)
 @cluster_options
 @json_option
 def listen(
@@ -38,16 +44,16 @@ def listen(
     durable: str | None,
     as_json: bool,
 ) -> None:
-    """Print what an owner is told.
+    """Print an owner's notifications as they arrive.
 
-    These are the events that match subscriptions of OWNER, each with the ids and handles of these, until
-    Ctrl-C. Notifications that were lost because this reader was too slow are counted and said, never hidden.
-    When the cluster falls silent this is said once, and the command waits until it is back, and says so.
+    Prints each event that matches subscriptions of OWNER, with their ids and handles, until Ctrl-C. If this
+    listener is too slow, the number of dropped notifications is reported. If the connection is lost, the
+    command reports it and reconnects.
 
-    With --unmatched they are the events that no subscription matches, a few thousand a second at most.
+    With --unmatched, prints the events that match no subscription instead, up to a few thousand per second.
 
-    With --durable the cluster keeps what OWNER is told from the first such command on, until a command with
-    the same NAME has printed it; `pubsub-cluster forget` ends that.
+    With --durable, the cluster stores OWNER's notifications from the first use of NAME onwards, until a
+    listener with that NAME has printed them. `pubsub-cluster forget` deletes the receiver.
 
     \b
     Example:
@@ -59,13 +65,13 @@ def listen(
     import msgspec
 
     if (owner is None) != unmatched or (unmatched and durable is not None):
-        raise click.UsageError("Name an OWNER, or else give --unmatched (which is never durable).")
+        raise click.UsageError("Specify either OWNER or --unmatched; --durable requires OWNER.")
     seen_count = 0
     with (
         connect() as client,
         _listener(client, owner, idle_s, durable) as notifications,
     ):
-        note(f"Listening for {'events that match nobody' if owner is None else owner}; Ctrl-C ends it.")
+        note(f"Listening for {'unmatched events' if owner is None else owner}; press Ctrl-C to stop.")
         for found in notifications:
             if found.dropped:
                 note(f"{counted(found.dropped, 'notification')} lost before this one.")
@@ -88,7 +94,7 @@ def listen(
                 told = ", ".join(f"{name} (handle {handle})" for name, handle in named)
                 event = msgspec.json.encode(found.event).decode()
                 place = f"{found.batch_id}[{found.event_index}]"
-                click.echo(printable(f"{place} -> {told or 'nobody'}  {event}"))
+                click.echo(printable(f"{place} -> {told or 'unmatched'}  {event}"))
             seen_count += 1
             if seen_count == count:
                 break
@@ -116,9 +122,9 @@ def _listener(client: Client, owner: str | None, idle_s: float | None, durable: 
 @json_option
 @click.pass_context
 def forget(ctx: click.Context, connect: Callable[[], Client], owner: str, name: str, as_json: bool) -> None:
-    """Forget the durable receiver NAME of OWNER.
+    """Delete the durable receiver NAME of OWNER.
 
-    What is kept for it goes with it. The exit code is 1 when there is none.
+    Its stored notifications are discarded. The exit code is 1 if the receiver does not exist.
 
     \b
     Example:

@@ -27,18 +27,18 @@ LINE_KEYS = ("id", "owner", "expr", *OPTIONAL_KEYS[2:])
 
 @click.command("list")
 @click.argument("ids", nargs=-1, metavar="[ID]...")
-@click.option("--owner", help="Those of this owner alone.")
+@click.option("--owner", help="List only this owner's subscriptions.")
 @cluster_options
 @json_option
 def list_(connect: Callable[[], Client], ids: tuple[str, ...], owner: str | None, as_json: bool) -> None:
-    """Print subscriptions, one a line.
+    """Print subscriptions, one per line.
 
-    All of them, the oldest first, or those with the given ids. A line is an object as `load` takes it, with
-    or without --json: id, owner, expr as its owner wrote it, valid_from and valid_until (microseconds since
-    the epoch), metadata, without those that it has not. An unknown id is said on standard error, with --json
-    also in an object with "id" and "error"; the exit code is 1 then.
+    Lists all subscriptions, oldest first, or those with the given ids. With or without --json, each line is
+    a JSON object that `load` accepts: id, owner, expr (as written), valid_from and valid_until
+    (microseconds since the epoch) and metadata. Unset fields are omitted. An unknown id is reported on
+    standard error, with --json also as an object with "id" and "error", and the exit code is 1.
 
-    What is changed meanwhile is told as it was before or after; `backup` is of one moment.
+    Concurrent changes may or may not appear. Use `backup` for a consistent snapshot.
 
     \b
     Example:

@@ -143,25 +143,25 @@ class _Reading:
     type=click.Choice(["lines", "sigma"]),
     default="lines",
     show_default=True,
-    help="What the files are: one subscription a line, or Sigma rules.",
+    help="Input format: one subscription per line, or Sigma rules.",
 )
-@click.option("--owner", help="Owner of the lines that name none, or of the rules.")
+@click.option("--owner", help="Owner for rules, and for lines that specify none.")
 @click.option("--replace", is_flag=True, help="Update a subscription whose id exists; it keeps its owner.")
 @click.option(
-    "--dry-run", is_flag=True, help="Sigma: print what would become of every rule; no cluster needed."
+    "--dry-run", is_flag=True, help="Sigma: report on every rule without loading it; needs no cluster."
 )
 @click.option(
     "--logsources",
     "logsources_file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Sigma: a table of log sources and aliases (TOML) beside the package's own.",
+    help="Sigma: TOML file with additional log sources and field aliases.",
 )
 @click.option(
     "--sample",
     "sample_paths",
     multiple=True,
     metavar="EVENTS",
-    help="Statistics for the costs of a dry run: a log file or folder, as for `match`; repeatable.",
+    help="Log file or folder to sample for the cost estimates of --dry-run; repeatable.",
 )
 @cluster_options
 @json_option
@@ -176,18 +176,18 @@ def load(
     sample_paths: tuple[str, ...],
     as_json: bool,
 ) -> None:
-    """Add the subscriptions of a file, or Sigma rules.
+    """Load subscriptions or Sigma rules from files.
 
-    PATH is a file with one subscription per line, plain or gzip (- is standard input). A line is an object
-    with "expr" and, if wanted, "id", "owner", "metadata" (an object), "valid_from" and "valid_until" (RFC
-    3339 text or microseconds since the epoch); or an expression alone, in JSON or in text form. Bad lines are
-    reported by their number; the good ones are loaded. The exit code is 1 when there were bad lines.
+    PATH is a plain or gzip file with one subscription per line (- is standard input). A line is either a
+    bare expression, in text or JSON form, or an object with "expr" and optionally "id", "owner", "metadata"
+    (an object), "valid_from" and "valid_until" (RFC 3339 or microseconds since the epoch). Bad lines are
+    skipped and reported by number, and the exit code is then 1.
 
-    With --format sigma, PATH is a rule file, a folder or a zip archive, and there may be several. A rule's id
-    is the subscription's; its title, level and tags are the metadata. A rule that cannot be expressed is
-    named with its reason, and never loaded half. The events have to be normalised before they are published
-    (pubsub_cluster.sigma_rules.events). A dry run needs no cluster; it prints what would become of every rule
-    and what it is expected to cost per event, the dearest first (docs/guides/sigma.md, what a rule costs).
+    With --format sigma, each PATH is a rule file, folder or zip archive. The rule's id becomes the
+    subscription id; its title, level and tags become metadata. An unsupported rule is reported with the
+    reason and is never partly loaded. Events must be normalised, with `publish --sigma` or
+    pubsub_cluster.sigma_rules.events. --dry-run lists each rule's status and estimated cost per event, most
+    expensive first (see docs/guides/sigma.md).
 
     \b
     Example:
@@ -203,7 +203,7 @@ def load(
         from pubsub_cluster.cli.data.load_sigma import load_into, read_rules, show_rules
 
         if sample_paths and not dry_run:
-            raise click.UsageError("--sample goes with --dry-run.")
+            raise click.UsageError("--sample requires --dry-run.")
         found = read_rules(paths, logsources_file)
         if dry_run:
             show_rules(found, sample_paths, logsources_file, as_json)
@@ -211,9 +211,9 @@ def load(
             load_into(connect, found, owner, replace, as_json)
         return
     if dry_run or logsources_file is not None or sample_paths:
-        raise click.UsageError("--dry-run, --sample and --logsources go with --format sigma.")
+        raise click.UsageError("--dry-run, --sample and --logsources require --format sigma.")
     if len(paths) > 1:
-        raise click.UsageError("of lines, one file is loaded at a time (--format sigma takes several paths).")
+        raise click.UsageError("load one file at a time (only --format sigma accepts several paths).")
     try:
         opened: Any = click.open_file(paths[0], "rb")
     except OSError as error:
@@ -272,8 +272,9 @@ def _told_when_it_ends_early(tally: Tally) -> Iterator[None]:
         _report(tally, "")
         many = counted(tally.loaded_count, "subscription")
         note(
-            f"{many} of the lines up to {tally.line_number:,} were loaded before it, some after them may be. "
-            "Loading again is safe where lines have ids (with --replace those are no errors)."
+            f"Loaded {many} up to line {tally.line_number:,} before stopping; some later lines "
+            "may be loaded too. Rerunning is safe if the lines have ids (--replace avoids "
+            "duplicate-id errors)."
         )
         raise
 

@@ -30,7 +30,7 @@ RULES_PER_CHUNK = 1_000
 SOURCES_SHOWN_MAX = 5
 LEVELS = ("critical", "high", "medium", "low", "informational", "")
 HEADERS = ("state", "rule", "level", "log source", "predicates", "ns/event", "stored as, or why not")
-DEAR_RULES = 10
+TOP_RULES = 10
 PARSER_PACKAGES = ("sigma", "yaml")
 INSTALL = "Install the parser: pip install 'pubsub-cluster[sigma]'."
 
@@ -55,7 +55,7 @@ def read_rules(paths: Sequence[str], logsources_file: Path | None) -> RuleSet:
             sources = sources.extended(logsources_file)
         for path in paths:
             if next(read_documents([path]), None) is None:
-                note(f"Warning: there is no rule in {path}: no YAML by its name.")
+                note(f"Warning: there is no rule in {path}: expected .yml or .yaml files.")
         return load_rules(paths, sources)
     except ImportError as error:
         if (error.name or "").split(".")[0] not in PARSER_PACKAGES:
@@ -93,8 +93,8 @@ def show_rules(
     programs = sum(rule.clause_count is None for rule in found.rules)
     note(
         f"By level: {', '.join(by_level) or 'none'}. Predicates: "
-        f"{sum(rule.predicate_count for rule in found.rules):,}; {counted(programs, 'rule')} as Boolean "
-        "programs, because their clauses would be many."
+        f"{sum(rule.predicate_count for rule in found.rules):,}; {counted(programs, 'rule')} as "
+        "Boolean programs, to avoid expansion into too many clauses."
     )
     _note_costs(priced, event_count)
 
@@ -103,15 +103,15 @@ def _note_costs(priced: Sequence[tuple[Rule, float | None]], event_count: int) -
     """Say what the column of costs is, and where the statistics are from."""
     costs = [cost or 0.0 for _, cost in priced]
     note(
-        f"Expected cost: {sum(costs):,.1f} ns per event for all rules, {sum(costs[:DEAR_RULES]):,.1f} of it "
-        f"for the first {DEAR_RULES}, beside the search for texts that all share (docs/guides/sigma.md)."
+        f"Expected cost: {sum(costs):,.1f} ns per event for all rules, {sum(costs[:TOP_RULES]):,.1f} of it "
+        f"for the first {TOP_RULES}, excluding the shared string search (docs/guides/sigma.md)."
     )
     if event_count:
-        note(f"Statistics: an even sample of {counted(event_count, 'event')} of --sample.")
+        note(f"Statistics: a uniform sample of {counted(event_count, 'event')} from --sample.")
     else:
         note(
-            "Statistics: none, so every field is taken as present and every value as equally likely. "
-            "--sample EVENTS takes them from a log."
+            "Statistics: none, so every field is assumed present and every value equally likely. "
+            "Use --sample EVENTS to estimate them from a log."
         )
 
 

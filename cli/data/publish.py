@@ -62,7 +62,7 @@ def normalised_lines(lines: Iterable[bytes], form: EventForm) -> Iterator[bytes]
             yield line if event is None else msgspec.json.encode(form.seen(event)) + b"\n"
         except EventError as error:
             if is_first and line.lstrip().startswith(b"["):
-                error.remedy = "A log has one JSON object a line."
+                error.remedy = "A log must have one JSON object per line."
                 raise
             yield line
         is_first = is_first and not line.strip()
@@ -145,10 +145,10 @@ def _published(client: Client, piece: Piece, **how: Any) -> Matches:
             raise
         # Pieces of several events are cut so that they fit.
         refused = EventError(
-            "the event is larger than a batch may be, in bytes",
+            "the event exceeds the maximum batch size in bytes",
             seen=error.seen,
             limit=error.limit,
-            remedy="Cut it, or start the cluster with a larger limit batch_size_bytes_max.",
+            remedy="Make the event smaller, or raise the cluster's limit batch_size_bytes_max.",
         )
         return Matches(1, 0, None, None, None, {0: refused}, 0, 0)
 
@@ -156,10 +156,10 @@ def _published(client: Client, piece: Piece, **how: Any) -> Matches:
 @click.command()
 @click.argument("file", type=click.File("rb"))
 @click.option("--batch", "events_per_batch", type=click.IntRange(1, 65_536), default=1000, show_default=True,
-              help="Events sent together.")  # fmt: skip
-@click.option("--counts", is_flag=True, help="Only count matches, do not name them.")
-@click.option("--valid-until", metavar="INSTANT",
-              help="Retain the events until then, for subscriptions that are made later.")  # fmt: skip
+              help="Events per batch.")  # fmt: skip
+@click.option("--counts", is_flag=True, help="Print match counts instead of subscription ids.")
+@click.option("--valid-until", metavar="TIMESTAMP",
+              help="Retain the events until this time, for later subscriptions.")  # fmt: skip
 @click.option("--sigma", is_flag=True,
               help="FILE is a log: its events are normalised for Sigma rules, as `match` does.")  # fmt: skip
 @rules_options
@@ -179,11 +179,12 @@ def publish(
 ) -> None:
     """Publish events and print their matches.
 
-    FILE, plain or gzip (- is standard input), holds one JSON object per line, or one array of objects. Output
-    is one line per event; with --json an object per line. Lines that come through a pipe wait a tenth of a
-    second at most for others to be sent with. The exit code is 1 when an event was refused. When a whole
-    batch is, the command ends and says which lines it had. --map, --map-file and --logsources are for logs
-    (--sigma): the cluster has rules that `load --format sigma` read.
+    FILE is plain or gzip (- is standard input) and holds one JSON object per line, or one array of objects.
+    Prints one line per event, a JSON object with --json. Lines from a pipe wait at most 0.1 s to be
+    batched.
+
+    The exit code is 1 if an event is refused. If a whole batch is refused, the command stops and reports
+    its line range. Use --sigma for rules loaded with `load --format sigma`.
 
     \b
     Example:
@@ -193,7 +194,7 @@ def publish(
     """
     until = parse_instant("--valid-until", valid_until)
     if not sigma and (maps or map_file or logsources_file):
-        raise click.UsageError("--map, --map-file and --logsources go with --sigma")
+        raise click.UsageError("--map, --map-file and --logsources require --sigma")
     lines: Iterable[bytes] = read_lines(file, with_pauses=True)
     if sigma:
         lines = normalised_lines(lines, sigma_form(renames(maps, map_file), logsources_file))
@@ -258,7 +259,7 @@ def _say_where(error: PubSubError, piece: Piece | None, published_count: int) ->
     if piece.lines:
         error.fields |= {"first_line": piece.lines[0], "last_line": piece.lines[-1]}
         place = f"{_span('line', piece.lines[0], piece.lines[-1])} ({place})"
-    note(f"Not published, or without an answer: {place}; {before}.")
+    note(f"Not published or not acknowledged: {place}; {before}.")
 
 
 def _span(one: str, first: int, last: int) -> str:

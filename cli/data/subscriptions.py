@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("expression")
-@click.option("--id", "subscription_id", help="Name of the subscription; without one the cluster gives it.")
-@click.option("--owner", help="Who is told about matches (see `listen`).")
-@click.option("--valid-from", metavar="INSTANT", help="Matches from this instant on.")
-@click.option("--valid-until", metavar="INSTANT", help="Matches before this instant only.")
+@click.option("--id", "subscription_id", help="Subscription id [default: assigned by the cluster].")
+@click.option("--owner", help="Owner to notify of matches (see `listen`).")
+@click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
+@click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_TOLD_MAX), default=RETAINED_TOLD,
-              show_default=True, help="Earlier events that are still valid, to print at most.")  # fmt: skip
+              show_default=True, help="Maximum number of matching retained events to print.")  # fmt: skip
 @cluster_options
 @json_option
 def subscribe(
@@ -49,15 +49,16 @@ def subscribe(
 ) -> None:
     """Add a subscription.
 
-    It is durable, and every later event is matched against it, when this command returns. Earlier events that
-    match and are still valid (`publish --valid-until`) are printed, one per line. EXPRESSION is in text form,
-    or in JSON form when it begins with a brace. Instants are RFC 3339 text or microseconds since the
-    epoch. The language is on one page: docs/reference/language.md.
+    When the command returns, the subscription is on disk and applies to every later event. Matching
+    retained events (see `publish --valid-until`) are printed, one per line.
+
+    EXPRESSION is in text form, or in JSON form if it begins with a brace; see docs/reference/language.md.
+    Timestamps are RFC 3339 or microseconds since the epoch.
 
     \b
     Example:
       pubsub-cluster subscribe 'origin = "JFK" AND dest IN ("LAX", "SFO") AND dep_delay > 60' --owner ann
-      pubsub-cluster subscribe '{"attr": "price", "op": ">", "value": 100}' --id dear
+      pubsub-cluster subscribe '{"attr": "price", "op": ">", "value": 100}' --id high-price
     """
     with connect() as client:
         made = client.subscribe(
@@ -75,8 +76,8 @@ def subscribe(
 @click.command()
 @click.argument("subscription_id", metavar="ID")
 @click.argument("expression")
-@click.option("--valid-from", metavar="INSTANT", help="Matches from this instant on; `none`: from ever.")
-@click.option("--valid-until", metavar="INSTANT", help="Matches before this instant only; `none`: for ever.")
+@click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive); `none` clears it.")
+@click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive); `none` clears it.")
 @cluster_options
 @json_option
 def update(
@@ -89,13 +90,13 @@ def update(
 ) -> None:
     """Replace the expression of a subscription.
 
-    Every event sees the old or the new expression, never none. Owner and handle stay, and so does each end
-    of the validity window that is not given. EXPRESSION and instants are as for `subscribe`.
+    The update is atomic: each event sees either the old or the new expression. The owner, the handle and
+    any validity bound you omit are unchanged. EXPRESSION and timestamps are as for `subscribe`.
 
     \b
     Example:
-      pubsub-cluster update dear 'price > 200'
-      pubsub-cluster update dear 'price > 200' --valid-until none
+      pubsub-cluster update high-price 'price > 200'
+      pubsub-cluster update high-price 'price > 200' --valid-until none
     """
     window = {"valid_from": ("--valid-from", valid_from), "valid_until": ("--valid-until", valid_until)}
     given: dict[str, Any] = {
@@ -116,7 +117,7 @@ def _note_bare_names(expression: str) -> None:
 
     if isinstance(parse_expression(expression), str):
         for left, right in bare_right_sides(expression):
-            note(f"Note: {left} is compared with the attribute {right}; for a text write {quoted(right)}.")
+            note(f"Note: {left} is compared with the attribute {right}; for a string write {quoted(right)}.")
 
 
 def _print_made(done: str, made: Subscription, as_json: bool) -> None:
@@ -143,7 +144,7 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
 
 @click.command()
 @click.argument("ids", nargs=-1, metavar="[ID]...")
-@click.option("--file", type=click.File("rb"), help="File with more ids, one a line; - is standard input.")
+@click.option("--file", type=click.File("rb"), help="File with one id per line; - is standard input.")
 @cluster_options
 @json_option
 def unsubscribe(
@@ -151,16 +152,16 @@ def unsubscribe(
 ) -> None:
     """Remove subscriptions by their ids.
 
-    Each id is answered for itself: an unknown one does not keep the others, and the exit code is 1 then. A
-    file is read to its end before anything is removed.
+    If an id is unknown, the others are still removed and the exit code is 1. The whole of --file is read
+    before anything is removed.
 
     \b
     Example:
-      pubsub-cluster unsubscribe dear alert-17
+      pubsub-cluster unsubscribe high-price alert-17
       pubsub-cluster list --owner ann | jq -r .id | pubsub-cluster unsubscribe --file -
     """
     if not ids and file is None:
-        raise click.UsageError("Name an ID, or give --file.")
+        raise click.UsageError("Specify an ID or --file.")
     if file is not None:
         ids = (*ids, *read_ids(file))
     with connect() as client:
@@ -198,7 +199,7 @@ def read_ids(file: BinaryIO) -> list[str]:
             raise CallerError(
                 f"line {number} is not UTF-8: {error.reason} at byte {error.start}",
                 seen=repr(line[:40]),
-                remedy="Give one id a line; nothing was removed.",
+                remedy="Write one id per line in UTF-8; nothing was removed.",
             ) from None
     return [name for name in found if name]
 

@@ -29,12 +29,12 @@ def demo() -> None:
     "--shards", type=click.IntRange(1, 64), default=2, show_default=True, help="Shards, one worker each."
 )
 @click.option(
-    "--seed", type=int, default=1, show_default=True, help="Of the alerts and of the samples checked."
+    "--seed", type=int, default=1, show_default=True, help="Random seed for alerts and verification."
 )
 @click.option("--output", "output_dir", type=click.Path(path_type=Path, file_okay=False),
-              default="demo-output", show_default=True, help="Folder of the figure.")  # fmt: skip
+              default="demo-output", show_default=True, help="Folder for the chart.")  # fmt: skip
 @click.option("--spark/--no-spark", default=True, show_default=True,
-              help="Take events and alerts from the pipeline, where Spark can run.")  # fmt: skip
+              help="Prepare the data with Spark, if available.")  # fmt: skip
 @click.option("--keep", is_flag=True, help="Keep the cluster's data directory, to start it again.")
 @json_option
 def flights(
@@ -47,11 +47,11 @@ def flights(
     keep: bool,
     as_json: bool,
 ) -> None:
-    """Match the flights of 2013 from New York against 200,000 alerts.
+    """Match New York's 2013 flights against 200,000 alerts.
 
-    Starts a cluster, loads alerts drawn from the real distributions, streams the flights through it while the
-    tuner swaps layouts, draws a figure, checks samples against the naive matcher and stops the cluster. The
-    exit code is 1 when a checked list was wrong.
+    Starts a cluster, loads alerts generated from the flight data, and publishes the flights while the index
+    is rebuilt. Then draws a chart, checks samples against the naive matcher and stops the cluster. The exit
+    code is 1 if the check finds a mismatch.
 
     \b
     Example:

@@ -113,7 +113,7 @@ def _draw_throughput(axes: Any, data: FigureData) -> None:
     axes.set_xlabel("publishing time (s)")
     axes.set_ylabel("flights matched per second (1/s)")
     axes.yaxis.set_major_formatter(lambda value, _: f"{value:,.0f}")
-    axes.set_title("Throughput; dashed: a new layout takes over", loc="left", fontsize=11, pad=10)
+    axes.set_title("Throughput (dashed lines: index swaps)", loc="left", fontsize=11, pad=10)
 
 
 def _draw_routes(axes: Any, data: FigureData) -> None:
@@ -134,4 +134,4 @@ def _draw_routes(axes: Any, data: FigureData) -> None:
     axes.tick_params(axis="y", length=0)
     axes.set_xlabel("alerts reported (thousands)" if in_thousands else "alerts reported")
     axes.set_ylabel("route (origin to destination)")
-    axes.set_title("Alerts per route, the busiest ones", loc="left", fontsize=11, pad=10)
+    axes.set_title("Routes with the most alerts", loc="left", fontsize=11, pad=10)

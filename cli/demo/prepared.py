@@ -82,7 +82,9 @@ def prepare(alert_count: int, seed: int) -> Prepared:
             raise NotPrepared(f"the job took more than {TIMEOUT_S:.0f} s") from None
         if done.returncode != 0:
             said = [line for line in done.stderr.splitlines() if line.strip()]
-            raise NotPrepared(f"the job ended with {done.returncode}: {said[-1] if said else 'no word'}")
+            raise NotPrepared(
+                f"the job exited with code {done.returncode}: {said[-1] if said else 'no output'}"
+            )
         report = json.loads(done.stdout)
         root = Path(folder)
         return Prepared(

@@ -95,7 +95,7 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
     """
     begin_s = time.perf_counter()
     check_installed()
-    screen.title("Who is to be told what about a year of flights from New York?")
+    screen.title("Matching a year of New York flights against flight alerts")
     made = _prepare(options, screen) if options.spark else None
     flights = _read(screen) if made is None else made.flights
     alerts = _draw(options, flights, screen) if made is None else made.alerts
@@ -111,7 +111,7 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
         _show_results(options, published, alerts, reported, record, screen)
         verdict = _verify(options, published, alerts, reported, screen)
         worker_restarts = int(control.status()["counters"]["worker_restarts"])
-        screen.step("Stop", "the cluster ends: no process, no shared memory and no socket stays.")
+        screen.step("Stop", "shutting down the cluster and removing its shared memory and sockets.")
     screen.took()
     outcome = Outcome(
         events=record.event_count,
@@ -144,7 +144,7 @@ def _prepare(options: DemoOptions, screen: Screen) -> prepared.Prepared | None:
     screen.step("Pipeline", "Spark joins the flights of 2013 with airports, airlines, planes and weather.")
     try:
         prepared.check_spark()
-        screen.say("pubsub-cluster pipeline prepare flights; --no-spark does without")
+        screen.say("running pubsub-cluster pipeline prepare flights (skip with --no-spark)")
         made = prepared.prepare(options.alert_count, options.seed)
     except prepared.NotPrepared as reason:
         screen.say(f"without Spark: {reason}")
@@ -153,7 +153,7 @@ def _prepare(options: DemoOptions, screen: Screen) -> prepared.Prepared | None:
     events, alerts = made.report["events"], made.report["alerts"]
     screen.say(f"{events['rows']:,} flights: {events['written']:,} events, {events['rejected']:,} rejected")
     stand, fall = alerts["written"], alerts["rejected"]
-    screen.say(f"{alerts['read']:,} alerts drawn from them: {stand:,} stand, {fall:,} rejected")
+    screen.say(f"{alerts['read']:,} alerts generated: {stand:,} accepted, {fall:,} rejected")
     _say_unknown(made.flights, screen)
     _say_alerts(made.alerts, screen)
     screen.took()
@@ -173,12 +173,12 @@ def _say_unknown(flights: Flights, screen: Screen) -> None:
     missing = sum(int(np.ma.getmaskarray(values).sum()) for values in flights.numbers.values())
     missing += sum(int((column.codes < 0).sum()) for column in flights.texts.values())
     share = missing / (count * flights.attribute_count)
-    screen.say(f"{count:,} flights, {flights.attribute_count} attributes, {share:.0%} of the values unknown")
+    screen.say(f"{count:,} flights, {flights.attribute_count} attributes, {share:.0%} of the values missing")
 
 
 def _draw(options: DemoOptions, flights: Flights, screen: Screen) -> list[Alert]:
     screen.step(
-        "Alerts", f"drawn from the same flights (seed {options.seed}); one in five has a NOT or an OR."
+        "Alerts", f"generated from the flights (seed {options.seed}); one in five has a NOT or an OR."
     )
     alerts = draw_alerts(flights, options.alert_count, options.seed)
     _say_alerts(alerts, screen)
@@ -205,9 +205,7 @@ def _slice(flights: Flights, count: int | None) -> Flights:
 def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator[Cluster]:
     from pubsub_cluster.cluster import Cluster
 
-    screen.step(
-        "Cluster", f"{counted(options.shards, 'shard')}: each holds a part of the alerts, lists are merged."
-    )
+    screen.step("Cluster", f"starting {counted(options.shards, 'shard')}, each with a share of the alerts.")
     data_dir = None
     if options.keep:
         data_dir = options.output_dir / f"cluster-{os.getpid()}"
@@ -224,7 +222,7 @@ def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator
 
 def _load(client: Client, control: Client, alerts: list[Alert], screen: Screen) -> NDArray[np.uint64]:
     """Subscribe all alerts and wait for their first layout; return each one's handle."""
-    screen.step("Load", "an alert is on disk when it is acknowledged, and counts from then on.")
+    screen.step("Load", "subscribing the alerts; each is on disk and active once acknowledged.")
     handles = np.zeros(len(alerts), dtype=np.uint64)
     with Progress("Loading", len(alerts), "alerts") as bar:
         for first in range(0, len(alerts), ALERTS_PER_CALL):
@@ -244,7 +242,9 @@ def _load(client: Client, control: Client, alerts: list[Alert], screen: Screen) 
                     )
                 handles[i] = result.handle
     screen.took()
-    screen.step("Layout", "the tuner indexes the alerts by what selects best, beside the running cluster.")
+    screen.step(
+        "Layout", "the tuner indexes the alerts in the background, by their most selective attributes."
+    )
     while _delta_count(control) > 0:
         stream.await_generation(control, int(control.status()["generation"]) + 1)
     screen.say(f"generation {control.status()['generation']} holds all alerts")
@@ -257,7 +257,7 @@ def _delta_count(control: Client) -> int:
 
 
 def _publish(client: Client, control: Client, flights: Flights, screen: Screen) -> stream.StreamRecord:
-    screen.step("Stream", f"batches of {stream.EVENTS_PER_BATCH:,}; layouts are swapped while they run.")
+    screen.step("Stream", f"publishing batches of {stream.EVENTS_PER_BATCH:,} while the index is rebuilt.")
     with Progress("Publishing", len(flights), "flights") as bar:
         match_count = 0
 
@@ -293,7 +293,7 @@ def _show_results(
     record: stream.StreamRecord,
     screen: Screen,
 ) -> None:
-    screen.step("Result", "the busiest alerts, and the figure.")
+    screen.step("Result", "the most frequently matched alerts, and a chart.")
     screen.table(("flights", "owners", "alert"), busiest(alerts, reported.alert_idx))
     path = options.output_dir / FIGURE_NAME
     data = FigureData(
@@ -342,7 +342,7 @@ def routes_by_alerts(flights: Flights, match_counts: NDArray[np.int64]) -> list[
 def _verify(
     options: DemoOptions, flights: Flights, alerts: list[Alert], reported: verify.Reported, screen: Screen
 ) -> verify.Verdict:
-    screen.step("Check", "a naive matcher, written from the semantics alone, decides samples again.")
+    screen.step("Check", "comparing samples of the results with an independent naive matcher.")
     with Progress("Checking", verify.planned_pairs(flights, alerts), "pairs") as bar:
 
         def on_task(pair_count: int, mismatch_count: int) -> None:

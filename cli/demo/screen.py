@@ -68,12 +68,12 @@ class Screen:
     def verdict(self, outcome: dict[str, Any], output_dir: Path) -> None:
         """Write the last lines."""
         right = outcome["mismatches"] == 0
-        self._write("Every checked list was right." if right else "NOT RIGHT: some lists differ, see above.")
+        self._write("All checked results are correct." if right else "FAILED: see the mismatches above.")
         count = outcome["worker_restarts"]
         restarts = f", {counted(count, 'worker')} replaced" if count else ""
         work = f"{outcome['events']:,} flights x {outcome['subscriptions']:,} alerts"
         speed = f"{outcome['events_per_second']:,} flights/s{restarts}"
         self._write(
-            f"{work} -> {outcome['matches']:,} matches at {speed}; {outcome['seconds']:.0f} s in all."
+            f"{work} -> {outcome['matches']:,} matches at {speed}; {outcome['seconds']:.0f} s in total."
         )
-        self._write(f"Look at {output_dir / 'flights.png'}; run it again with --help to see its options.")
+        self._write(f"The chart is in {output_dir / 'flights.png'}. Use --help to see the demo's options.")

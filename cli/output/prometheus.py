@@ -36,18 +36,16 @@ class Metric(NamedTuple):
 
 
 METRICS = (
-    Metric("uptime_seconds", "Since the coordinator started", ("uptime_s",)),
+    Metric("uptime_seconds", "Seconds since the coordinator started", ("uptime_s",)),
     Metric("subscriptions", "Live subscriptions", ("subscriptions",)),
     Metric("catalogue_rows", "Rows of the catalogue, including removed ones not yet compacted", ("rows",)),
-    Metric(
-        "delta_rows", "Rows that are matched beside the layout until the next generation", ("delta_rows",)
-    ),
+    Metric("delta_rows", "Catalogue rows not yet indexed in the layout", ("delta_rows",)),
     Metric("version", "Version of the last applied change", ("version",)),
     Metric("generation", "Generation of the active layout", ("generation",)),
-    Metric("batches_open", "Batches accepted and not answered", ("batches_open",)),
+    Metric("batches_open", "Batches in flight", ("batches_open",)),
     Metric("chunks_free", "Free batch buffers; at 0 publishers get backpressure", ("chunks_free",)),
     Metric("fallback_events_total", "Events that the compiled scanner left to Python", ("fallback_events",)),
-    Metric("listeners", "Connections that listen", ("listeners",)),
+    Metric("listeners", "Connected listeners", ("listeners",)),
     *(
         Metric(f"{name}_total", text, ("counters", name))
         for name, text in (
@@ -55,12 +53,12 @@ METRICS = (
             ("batches_answered", "Batches answered with their matches"),
             ("batches_refused", "Batches refused after they were accepted"),
             ("events_matched", "Events matched"),
-            ("events_refused", "Events refused for what is in them"),
+            ("events_refused", "Events refused as invalid"),
             ("matches", "Pairs of an event and a subscription that it satisfies"),
-            ("messages_refused", "Messages of clients that could not be read"),
-            ("changes_applied", "Subscriptions made, updated and removed"),
+            ("messages_refused", "Malformed client messages"),
+            ("changes_applied", "Subscriptions added, updated and removed"),
             ("notifications_sent", "Notifications sent to owners"),
-            ("notifications_dropped", "Notifications that a slow receiver did not get"),
+            ("notifications_dropped", "Notifications dropped for slow receivers"),
             ("worker_restarts", "Worker restarts"),
             ("tuner_restarts", "Tuner restarts"),
             ("generations", "Generations published"),
@@ -86,13 +84,13 @@ METRICS = (
     ),
     Metric(
         "changes_since_snapshot",
-        "Changes that a start reads beside the snapshot",
+        "Changes to replay on top of the snapshot at startup",
         ("durable", "changes_since"),
     ),
 )
 WORKER_METRICS = (
     Metric("worker_ready", "1 while the worker takes batches", ("ready",)),
-    Metric("worker_tasks_running", "Batches that the worker has now", ("tasks_running",)),
+    Metric("worker_tasks_running", "Batches in flight at the worker", ("tasks_running",)),
     Metric("worker_tasks_total", "Batches that the worker has matched", ("tasks",)),
     Metric("worker_events_total", "Events that the worker has matched", ("events",)),
     Metric("worker_busy_seconds_total", "Processor time of the worker", ("busy_us",), MICROSECONDS),

@@ -27,22 +27,24 @@ MEBIBYTE = 1 << 20
     "--output",
     type=click.Path(path_type=Path, file_okay=False),
     required=True,
-    help="The layout folder; a further build adds a generation.",
+    help="Layout folder; each build adds a generation.",
 )
-@click.option("--schema", "schema_file", help="File with the declared attributes, in JSON.")
-@click.option("--owner", help="Owner of the subscriptions that name none.")
-@click.option("--events", metavar="PATH", help="Parquet files of events, to estimate probabilities from.")
+@click.option("--schema", "schema_file", help="JSON schema file that declares the attributes.")
+@click.option("--owner", help="Owner for subscriptions that specify none.")
+@click.option("--events", metavar="PATH", help="Parquet files of events, for estimating selectivity.")
 @click.option(
     "--statistics",
     "statistics_dir",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
-    help="Folder of `pipeline statistics`, to estimate them from instead.",
+    help="Output of `pipeline statistics`, as an alternative to --events.",
 )
-@click.option("--parts", type=click.IntRange(1), help="The most parts [default: as --part-mb asks for].")
+@click.option(
+    "--parts", type=click.IntRange(1), help="Maximum number of parts [default: derived from --part-mb]."
+)
 @click.option(
     "--part-mb",
     type=click.IntRange(1),
-    help="About the largest part, in MiB [default: a quarter of this host's memory].",
+    help="Approximate maximum part size in MiB [default: a quarter of this host's memory].",
 )
 @cores_option
 @json_option
@@ -58,13 +60,15 @@ def build(
     cores: int | None,
     as_json: bool,
 ) -> None:
-    """Build a layout folder, which clusters start from and matching jobs map.
+    """Build a layout folder for clusters and matching jobs.
 
-    SUBSCRIPTIONS are files with one subscription a line, as `load` takes them, where the name ends in
-    .ndjson, .jsonl, .json or .txt (and maybe .gz), else Parquet files or folders as `pipeline prepare` writes
-    them. A line without an id gets one from its bytes. Handles follow the ids, unless a column `handle` gives
-    them. What cannot stand is put aside, in Parquet files below the folder, each with its error; the exit
-    code is 1 then. The folder has to be one that driver and executors reach by this path.
+    SUBSCRIPTIONS ending in .ndjson, .jsonl, .json or .txt (optionally with .gz) hold one subscription per
+    line, as for `load`. Other paths are Parquet files or folders written by `pipeline prepare`. A line
+    without an id gets one derived from its content. Handles are assigned in id order unless there is a
+    `handle` column.
+
+    Invalid subscriptions are written with their errors to Parquet files in the output folder, and the exit
+    code is then 1. The driver and the executors must all see the folder at the same path.
 
     \b
     Example:
@@ -77,7 +81,7 @@ def build(
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
 
     if events is not None and statistics_dir is not None:
-        raise click.UsageError("--events and --statistics say the same in two ways: choose one")
+        raise click.UsageError("--events and --statistics are mutually exclusive: choose one")
     schema = EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
     check_output(output, output_kinds.LAYOUT, [*subscriptions, schema_file, events, statistics_dir])
     with Stages() as stages:

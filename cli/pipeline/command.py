@@ -16,7 +16,7 @@ from pubsub_cluster.cli.pipeline.stream import stream
 def pipeline() -> None:
     """Prepare, count, build and match on Spark.
 
-    Runs on this machine with no cluster of any kind, or wherever `spark-submit` or SPARK_REMOTE says.
+    Uses local Spark unless run with `spark-submit` or SPARK_REMOTE. Needs no running pub/sub cluster.
 
     \b
     Example:

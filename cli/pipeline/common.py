@@ -16,7 +16,9 @@ R = TypeVar("R")
 def cores_option(command: Callable[..., R]) -> Callable[..., R]:
     """Add ``--cores``; the command gets `cores`."""
     return click.option(
-        "--cores", type=click.IntRange(1), help="Tasks at a time of a local session [default: all cores]."
+        "--cores",
+        type=click.IntRange(1),
+        help="Parallel tasks of a local Spark session [default: all cores].",
     )(command)
 
 

@@ -26,26 +26,26 @@ GROUPS_SHOWN_MAX = 20
 
 @click.command()
 @click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
-              help="Folder that `pipeline build` has written.")  # fmt: skip
+              help="Output folder of `pipeline build`.")  # fmt: skip
 @click.option("--events", "event_paths", required=True, multiple=True, metavar="PATH",
               type=click.Path(path_type=Path, exists=True),
-              help="Parquet of typical events, a column per attribute; repeatable.")  # fmt: skip
+              help="Typical events in Parquet, one column per attribute; repeatable.")  # fmt: skip
 @click.option("--attributes", required=True, metavar="A,B,...",
               help="Attributes whose values divide the events into cells.")  # fmt: skip
 @click.option("--groups", "group_count", type=click.IntRange(1), default=100, show_default=True,
-              help="Most groups.")  # fmt: skip
+              help="Maximum number of groups.")  # fmt: skip
 @click.option("--output", required=True, type=click.Path(path_type=Path, file_okay=False),
-              help="Folder for groups.json and members/; what it has of them is replaced.")  # fmt: skip
+              help="Folder for groups.json and members/; replaces an earlier result.")  # fmt: skip
 @click.option("--cells", type=click.IntRange(1), default=16, show_default=True,
-              help="Most cells of each attribute.")  # fmt: skip
+              help="Maximum cells per attribute.")  # fmt: skip
 @click.option("--spacing", type=click.Choice(SPACINGS), default=SPACINGS[0], show_default=True,
-              help="Cells of numbers: equally many events in each, or equal lengths.")  # fmt: skip
+              help="Split numeric attributes by equal event counts or equal widths.")  # fmt: skip
 @click.option("--kept", "kept_max", type=click.IntRange(1), default=6_000, show_default=True,
-              help="Most cells that are grouped; events in others are sent one by one.")  # fmt: skip
+              help="Maximum cells to group; events in the others are unicast.")  # fmt: skip
 @click.option("--method", type=click.Choice(METHODS), default=METHODS[0], show_default=True,
-              help="How cells are grouped.")  # fmt: skip
+              help="Clustering algorithm.")  # fmt: skip
 @click.option("--measure", type=click.Choice(MEASURES), default=MEASURES[0], show_default=True,
-              help="Waste of all events, or of an event of the group, as in the paper.")  # fmt: skip
+              help="Minimise total waste, or mean waste per event as in the paper.")  # fmt: skip
 @cores_option
 @json_option
 @click.pass_context
@@ -64,13 +64,14 @@ def groups(
     cores: int | None,
     as_json: bool,
 ) -> None:
-    """Form groups of subscribers who are interested in the same events.
+    """Form multicast groups of owners with similar interests.
 
-    The events' values divide their space into cells; cells that interest almost the same owners become a
-    group, to which an event in one of them is sent once. The result is a table of groups, the likeliest
-    first: members, cells, share of all events, and how many members get an event of the group in vain. OUTPUT
-    gets the group of each cell as JSON and the members as Parquet. Files and events that cannot be used are
-    left out and told; the exit code is then 1.
+    Divides the event space into cells and groups the cells that interest nearly the same owners. An event
+    in such a cell is sent once to the whole group. Prints the groups, busiest first, with their members,
+    cells, share of events and wasted deliveries per event.
+
+    Writes each cell's group as JSON and the members as Parquet to --output. Bad files and events are
+    skipped and reported, and the exit code is then 1.
 
     \b
     Example:
@@ -126,8 +127,8 @@ def _print(found: Groups) -> None:
     alone = 1.0 - float(found.probability.sum())
     receivers, wasted = number(found.expected_receivers), number(found.expected_waste)
     click.echo(
-        f"  Of all events {100 * alone:.2f} % are in no group. On average an event reaches {receivers} "
-        f"members through a group, {wasted} of them in vain."
+        f"  {100 * alone:.2f} % of events are in no group. On average an event reaches "
+        f"{receivers} members through a group, {wasted} of them without a match."
     )
 
 

@@ -21,22 +21,20 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
 @click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
-              help="Folder that `pipeline build` has written.")  # fmt: skip
+              help="Output folder of `pipeline build`.")  # fmt: skip
 @click.option(
     "--output",
     type=click.Path(path_type=Path),
     help="Folder for the matches, as Parquet; replaces an earlier result.",
 )
 @click.option("--event-id", default="event_id", show_default=True,
-              help="Column that names events; '' to number them by file and row.")  # fmt: skip
+              help="Event id column; '' numbers the events by file and row.")  # fmt: skip
 @click.option("--ids", is_flag=True, help="Add the subscriptions' text ids.")
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
-@click.option(
-    "--at", metavar="INSTANT", help="Time of acceptance of all events, for validity [default: now]."
-)
+@click.option("--at", metavar="TIMESTAMP", help="Time at which to evaluate validity windows [default: now].")
 @click.option("--room", "room_mib", type=click.IntRange(1), metavar="MIB",
-              help="Memory of a host for mapped layouts [default: half].")  # fmt: skip
-@click.option("--explain", "only_explain", is_flag=True, help="Say how it would be done, and stop.")
+              help="Memory budget per host for mapped layouts [default: half its memory].")  # fmt: skip
+@click.option("--explain", "only_explain", is_flag=True, help="Print the execution plan and exit.")
 @cores_option
 @json_option
 @click.pass_context
@@ -56,9 +54,9 @@ def match(
 ) -> None:
     """Match events in Parquet files against a built catalogue.
 
-    EVENTS are files, or folders with *.parquet: a column per attribute, and one that names the event. The
-    result is a table (event_id, handle) as Parquet below OUTPUT, and beside it what could not be matched,
-    with file, number of rows and reason; the exit code is 1 when there is any.
+    EVENTS are Parquet files or folders, with one column per attribute and an event id column. Writes a
+    Parquet table (event_id, handle) to --output. Rejected input is recorded next to it with the file, row
+    count and reason, and the exit code is then 1.
 
     \b
     Example:
@@ -69,7 +67,7 @@ def match(
         _explain(layout_dir, room_mib, as_json)
         return
     if output is None:
-        raise click.UsageError("--output says where the matches go (or ask with --explain only)")
+        raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
     options |= {"event_id": event_id or None, "at_us": parse_instant("--at", at)}
     check_output(output, output_kinds.MATCHES, [*events, layout_dir])
@@ -88,7 +86,7 @@ def match(
         note(f"{seconds:.1f} s.")
     tell_rejects(summary["rejects"])
     if summary["rejects"]:
-        note(f"All of them are in {output / REJECTS_FOLDER}")
+        note(f"All rejects are in {output / REJECTS_FOLDER}")
         ctx.exit(EXIT_ERROR)
 
 

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
 @click.option("--output", required=True, type=click.Path(path_type=Path, file_okay=False),
-              help="Folder for the statistics; those that are there are replaced.")  # fmt: skip
+              help="Folder for the statistics; replaces an earlier result.")  # fmt: skip
 @click.option("--schema", "schema_file", type=click.Path(path_type=Path, dir_okay=False),
-              help="File with the declared attributes, in JSON: that of the cluster.")  # fmt: skip
+              help="The cluster's JSON schema file.")  # fmt: skip
 @click.option("--event-id", default="event_id", show_default=True,
-              help="Column that names events, if there is one; it is no attribute.")  # fmt: skip
+              help="Event id column, if any; excluded from the statistics.")  # fmt: skip
 @cores_option
 @json_option
 @click.pass_context
@@ -39,12 +39,12 @@ def statistics(
     cores: int | None,
     as_json: bool,
 ) -> None:
-    """Count presence, values and events as a whole, in one pass, for the tuner.
+    """Compute event statistics for the tuner in one pass.
 
-    EVENTS are Parquet files, or folders with *.parquet: a column per attribute. Attributes with up to 4,096
-    distinct values are counted exactly; for others a uniform sample of the events stands, and the error that
-    shares have by it is said. `tune import-statistics` and `pipeline build` take the folder. What cannot be
-    counted is told with file, rows and reason; the exit code is 1 when there is any.
+    EVENTS are Parquet files or folders with one column per attribute. Attributes with up to 4,096 distinct
+    values are counted exactly. Others are estimated from a uniform sample, and the sampling error is shown.
+    Pass the output folder to `tune import-statistics` or `pipeline build`. Rejected input is reported with
+    file, rows and reason, and the exit code is then 1.
 
     \b
     Example:

@@ -30,22 +30,22 @@ _RAISED = re.compile(r"^(?:Caused by: )?[\w.]*(?:Error|Exception): (.+)$", re.MU
 @click.command()
 @click.argument("events", type=click.Path(path_type=Path, file_okay=False, exists=True), metavar="EVENTS_DIR")
 @click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
-              help="Folder that `pipeline build` writes; every micro-batch takes the newest.")  # fmt: skip
+              help="Output folder of `pipeline build`; the newest generation is used.")  # fmt: skip
 @click.option("--output", required=True, type=click.Path(path_type=Path, file_okay=False),
               help="Folder for the matches, as Parquet.")  # fmt: skip
 @click.option("--checkpoint", required=True, type=click.Path(path_type=Path, file_okay=False),
-              help="Folder that remembers how far the stream has come; of this output alone.")  # fmt: skip
+              help="Folder that records the stream's progress; use one per output.")  # fmt: skip
 @click.option("--format", "kind", type=click.Choice(["parquet", "json"]), default="parquet",
-              show_default=True, help="Of the files; json: an object per line.")  # fmt: skip
-@click.option("--event-id", default="event_id", show_default=True, help="Column that names events.")
+              show_default=True, help="Input format; json is one object per line.")  # fmt: skip
+@click.option("--event-id", default="event_id", show_default=True, help="Event id column.")
 @click.option("--ids", is_flag=True, help="Add the subscriptions' text ids.")
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @click.option(
-    "--files", "files_max", type=click.IntRange(1), help="Files of a micro-batch, at most [default: all]."
+    "--files", "files_max", type=click.IntRange(1), help="Maximum files per micro-batch [default: all]."
 )
 @click.option("--every", "every_s", type=click.FloatRange(min=0), default=1.0, show_default=True,
-              metavar="SECONDS", help="From one micro-batch to the next.")  # fmt: skip
-@click.option("--once", is_flag=True, help="End when the files that are there are matched.")
+              metavar="SECONDS", help="Interval between micro-batches.")  # fmt: skip
+@click.option("--once", is_flag=True, help="Match the existing files, then exit.")
 @cores_option
 @json_option
 @click.pass_context
@@ -67,10 +67,10 @@ def stream(
 ) -> None:
     """Match events in files as they arrive in a folder.
 
-    Files have to appear in EVENTS_DIR complete; one that cannot be read is told with its name and reason, and
-    the others are matched. What has come is matched in micro-batches, each on one generation of the layout,
-    and a line is printed for each. OUTPUT has every match once, also when the command is killed and started
-    again with the same checkpoint. Ctrl-C ends it; with --once the exit code is 1 when anything was rejected.
+    Files must be complete when they appear in EVENTS_DIR. Unreadable files are skipped and reported. Each
+    micro-batch is matched against one layout generation and prints one line. Every match is written exactly
+    once, even if the command is killed and restarted with the same checkpoint. Runs until Ctrl-C. With
+    --once, the exit code is 1 if anything is rejected.
 
     \b
     Example:
@@ -92,7 +92,7 @@ def stream(
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
         query = match_stream(arriving, layout_dir, output, checkpoint, **options)
     if not once:
-        note(f"Matching what arrives in {events}; Ctrl-C ends it.")
+        note(f"Watching {events} for files; press Ctrl-C to stop.")
     try:
         with _interruptible() as interrupted:
             batches, has_rejects = _follow(query, finished, interrupted, as_json)
@@ -102,7 +102,7 @@ def stream(
         raise KeyboardInterrupt
     note(f"{counted(batches, 'micro-batch', 'micro-batches')} in {output}")
     if has_rejects:
-        note(f"All that was rejected is in {output}/*/outcome=reject")
+        note(f"All rejects are in {output}/*/outcome=reject")
         ctx.exit(EXIT_ERROR)
 
 
@@ -134,9 +134,9 @@ def _follow(
         except QueryFailed as error:
             raised = _RAISED.findall(str(error))
             raise PubSubError(
-                "the stream has ended",
+                "the stream failed",
                 seen=raised[-1] if raised else str(error),
-                remedy="Started again with the same checkpoint it goes on where it was.",
+                remedy="Restart with the same checkpoint to resume.",
             ) from None
         finally:
             for record in finished.take():

@@ -40,7 +40,7 @@ def expected_costs(rules: Sequence[Rule], sample: EventSample | None) -> list[fl
     writer = CatalogueWriter.in_memory(max(len(rules), 1))
     registry = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS)
     places: list[int] = []
-    with Progress("Pricing", len(rules), "rule") as bar:
+    with Progress("Estimating", len(rules), "rule") as bar:
         for place, rule in enumerate(rules):
             try:
                 registry.stage_subscribe({"id": str(place), "expr": expression_to_json(rule.expression)})

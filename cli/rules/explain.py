@@ -29,7 +29,7 @@ NEAREST_MAX = 1_000
 @click.option("--event", "event_file", required=True, metavar="FILE",
               help="File with the event, as for `match`; - is standard input.")  # fmt: skip
 @click.option("--line", type=click.IntRange(1), help="Line of the event [default: the first event].")
-@click.option("--member", help="File within an archive of several.")
+@click.option("--member", help="File to read within an archive.")
 @click.option("--rules", "rule_paths", multiple=True, metavar="PATH",
               type=click.Path(path_type=Path, exists=True),
               help="Look RULE up in these files, as for `match`, instead of a cluster.")  # fmt: skip
@@ -56,22 +56,22 @@ def explain(
     logsources_file: Path | None,
     as_json: bool,
 ) -> None:
-    """Show why a subscription or a rule holds on an event, or why not.
+    """Show why a subscription or rule matches an event, or not.
 
-    RULE is the id of a subscription of a running cluster; with --rules the id or the title of a rule in these
-    files; or an expression in text or JSON form. (What reads as an expression is taken as one, unless --data
-    or --endpoint names the cluster.) The answer is the tree of the expression as its owner wrote it: + marks
-    what holds, - what does not, and each predicate is followed by what the event has. A subscription whose
-    expression holds does not match outside its window of validity: that is said, too.
+    RULE is a subscription id in a running cluster, a rule's id or title (with --rules), or an expression in
+    text or JSON form. Text that parses as an expression is treated as one unless --data or --endpoint is
+    given.
 
-    With --nearest, also those that missed the event by the fewest predicates; RULE may then be left out. A
-    cluster's catalogue is read for it page by page, until N are found that missed by one predicate: memory
-    does not grow with it, and the cluster goes on matching. To read a million to the end takes a minute or
-    two.
+    Prints the expression tree as written: + marks true nodes, - false ones, and each predicate is followed
+    by the event's values. It also reports if the subscription is outside its validity window.
+
+    --nearest lists the rules that missed by the fewest predicates, and makes RULE optional. It pages
+    through a cluster's catalogue in constant memory, without pausing matching, and stops once N rules have
+    missed by a single predicate. Scanning a million subscriptions takes a minute or two.
 
     \b
     Example:
-      pubsub-cluster explain dear --event quotes.ndjson --line 7
+      pubsub-cluster explain high-price --event quotes.ndjson --line 7
       pubsub-cluster explain 'price > 100 AND symbol = "ABC"' --event quotes.ndjson
       pubsub-cluster explain --rules rules.zip 'Mimikatz Use' --event logs.zip --line 5241
       pubsub-cluster explain --rules rules.zip --nearest 10 --event logs.zip --line 5241
@@ -216,7 +216,7 @@ def _about(subject: Subject) -> dict[str, Any]:
 
 
 def _missed_by(count: int) -> str:
-    return f"does not hold: {counted(count, 'predicate')} would have to come out otherwise"
+    return f"does not hold: {counted(count, 'predicate')} would have to change"
 
 
 def _nearest(source: Source, values: Values, count: int, as_json: bool) -> list[dict[str, Any]]:
@@ -243,7 +243,7 @@ def _nearest(source: Source, values: Values, count: int, as_json: bool) -> list[
         if len(missed) > MISSED_SHOWN_MAX:
             click.echo(f"       ... and {len(missed) - MISSED_SHOWN_MAX:,} more")
     if not found:
-        note("None missed: every rule there is holds on this event.")
+        note("No near misses: every rule holds on this event.")
     return records
 
 

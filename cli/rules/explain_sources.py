@@ -128,7 +128,7 @@ class RuleSource:
         raise UnknownIdError(
             "no rule has this id or title",
             seen=name,
-            remedy=f"There are: {'; '.join(near)}." if near else "`match --json` prints ids and titles.",
+            remedy=f"Similar titles: {'; '.join(near)}." if near else "`match --json` prints ids and titles.",
         )
 
     def all(self) -> Iterator[tuple[Any, Expression]]:
@@ -181,7 +181,7 @@ class ClusterSource:
 
         found = self._client.describe_many([name], expressions=True)[0]
         if isinstance(found, UnknownIdError):
-            found.remedy = "Ids are told by `subscribe`, `load` and `publish`; or subscribe it first."
+            found.remedy = "Run `pubsub-cluster list` to see the subscription ids."
         if isinstance(found, PubSubError):
             raise found
         return _subject(found), self._expression(found["expr"])
@@ -189,7 +189,7 @@ class ClusterSource:
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield id and expression of every subscription, with a progress line."""
         total = self._client.status().get("subscriptions")
-        with Progress("Looking", total if isinstance(total, int) else None, "subscriptions") as bar:
+        with Progress("Searching", total if isinstance(total, int) else None, "subscriptions") as bar:
             for number, listed in enumerate(self._client.subscriptions(), start=1):
                 yield listed.id, self._expression(listed.expression)
                 if number % PROGRESS_STEP == 0:

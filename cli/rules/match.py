@@ -35,11 +35,11 @@ def rules_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in (
         click.option("--logsources", "logsources_file",
                      type=click.Path(path_type=Path, exists=True, dir_okay=False),
-                     help="TOML file that adds log sources and aliases of fields to the package's table."),
+                     help="TOML file with additional log sources and field aliases."),
         click.option("--map-file", type=click.Path(path_type=Path, exists=True, dir_okay=False),
-                     help='TOML file of lines `old = "new"`: names of fields, as --map.'),
+                     help='TOML file of `old = "new"` lines, equivalent to --map.'),
         click.option("--map", "maps", multiple=True, metavar="OLD=NEW",
-                     help="Rename a field of the events that have none of the new name; repeatable."),
+                     help="Rename field OLD to NEW unless the event already has NEW; repeatable."),
     ):  # fmt: skip
         command = option(command)
     return command
@@ -88,7 +88,7 @@ def read_rules(paths: tuple[Path, ...], logsources_file: Path | None) -> tuple[R
 @click.command()
 @click.option("--rules", "rule_paths", required=True, multiple=True, metavar="PATH",
               type=click.Path(path_type=Path, exists=True),
-              help="Sigma rules (file, folder, zip), or subscriptions, one a line; repeatable.")  # fmt: skip
+              help="Sigma rules (file, folder, zip) or a subscription file; repeatable.")  # fmt: skip
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
 @click.option("--min-level", type=click.Choice(LEVELS), help="Leave out rules below this level.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per detection as CSV.")
@@ -108,12 +108,13 @@ def match(
 ) -> None:
     """Match log files against rules.
 
-    Needs no running cluster. EVENTS are files with one JSON object per line, plain, gzip or zip, folders of
-    them, or - for standard input. The result is a table of the rules that hold on some event, the most urgent
-    first; with --json an object, with --csv a line per detection, as they come: rule, file and line. A bad
-    line costs itself: it is reported by file and line, and the exit code is 1, as it is when a file cannot be
-    read or a rule is refused. Rules for other logs are counted, and no error; so are subscriptions that are
-    not valid now.
+    Needs no running cluster. EVENTS are files with one JSON object per line (plain, gzip or zip), folders
+    of them, or - for standard input. Prints a table of the matching rules, most severe first. With --json
+    or --csv, prints each detection (rule, file and line) as it is found.
+
+    Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable
+    or a rule is refused. Rules for other log sources and subscriptions outside their validity window are
+    counted but are not errors.
 
     \b
     Example:
@@ -122,7 +123,7 @@ def match(
       tail -F events.ndjson | pubsub-cluster match --rules rules/ --csv -
     """
     if as_csv and as_json:
-        raise click.UsageError("--csv and --json are two forms of one output: choose one")
+        raise click.UsageError("--csv and --json are mutually exclusive: choose one")
     renamed = renames(maps, map_file)
     book, table = read_rules(rule_paths, logsources_file)
     if min_level is not None:
@@ -197,7 +198,7 @@ class _Run:
             place = f"{bad.file}:{bad.line}" if bad.line else bad.file
             note(error_text(bad.error, title=f"Error: {place}"))
         elif self.bad_count == BAD_LINES_SHOWN_MAX + 1:
-            note("More lines are bad; they are counted.")
+            note("Further bad lines are counted but not shown.")
 
 
 def _detection_printer(as_json: bool, as_csv: bool) -> Callable[[BookRule, str, int], None] | None:
@@ -247,7 +248,7 @@ def _print_table(totals: list[RuleTotal]) -> None:
             table(["level", "events", "rule", "first in", "line"], list(_rows(totals)), "", terminal_width())
         )
     else:
-        click.echo("No rule holds on any event.")
+        click.echo("No rule matched any event.")
 
 
 def _summary(run: _Run, detector: Detector, seconds: float, invalid_count: int) -> None:

@@ -188,7 +188,7 @@ def test_an_interrupt_says_what_it_does_not_end(
     result = CliRunner().invoke(cli, [*arguments, "--endpoint", "ipc:///nowhere/sock"])
     assert result.exit_code == 130
     told, stopped = result.stderr.splitlines()
-    assert told.startswith(f"The {what} goes on") and stopped == "Stopped."
+    assert told.startswith(f"If the {what} has started, it continues") and stopped == "Stopped."
 
 
 def test_texts_are_quoted_in_what_was_seen() -> None:
@@ -294,14 +294,14 @@ def test_a_background_start_that_is_interrupted_leaves_nothing(
 def test_a_restore_without_anybody_to_ask_says_how(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, ["restore", "a.backup", "--data", str(tmp_path)], input="")
     assert result.exit_code != 0
-    assert result.exit_code == 2 and "give --yes" in result.stderr
+    assert result.exit_code == 2 and "pass --yes" in result.stderr
 
 
 @pytest.mark.parametrize("arguments", [["backup", "-"], ["restore", "-", "--yes"]])
 def test_a_backup_is_no_pipe(arguments: list[str], tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, [*arguments, "--data", str(tmp_path)])
     assert result.exit_code == 2
-    assert "'-' is no file" in result.stderr and "Give it a name." in result.stderr
+    assert "'-' is not supported" in result.stderr and "Give a path." in result.stderr
 
 
 def test_an_error_shows_objects_and_empty_lists_as_json() -> None:

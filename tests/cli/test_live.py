@@ -101,7 +101,7 @@ def test_a_whole_session(data_dir: Path) -> None:
         )
         assert made == {"id": "late", "handle": made["handle"], "clauses": 1, "never": False}
         noted = run("subscribe", "origin = JFK", "--id", "two names", *data)
-        assert 'compared with the attribute JFK; for a text write "JFK"' in noted.stderr
+        assert 'compared with the attribute JFK; for a string write "JFK"' in noted.stderr
         assert result_of("unsubscribe", "two names", *data)["removed"] == ["two names"]
         wrong = run("subscribe", "origin = = 3", *data)
         assert wrong.returncode == 1
@@ -148,7 +148,7 @@ def test_a_whole_session(data_dir: Path) -> None:
         assert built["asked"] is True
         assert built["built"]["generation"] == built["generation"] >= 1
         assert result_of("tune", "now", "--no-wait", *data)["asked"] is True
-        assert "subscriptions in 2 clusters" in run("tune", "now", *data).stdout
+        assert "subscriptions in 2 clause clusters" in run("tune", "now", *data).stdout
         shown = result_of("tune", "show", *data)
         assert "generation" in shown and shown["layout"]["decisions"] == []
         assert "No decision yet" in run("tune", "log", *data).stdout

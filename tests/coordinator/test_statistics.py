@@ -145,7 +145,7 @@ def test_a_cluster_chooses_tables_by_them(tmp_path: Path, tmp_data_dir: Path) ->
         next_generation(client)
         shown = client.tune_show()
         assert shown["statistics"] is None and shown["layout"]["statistics"] == "sampled"
-        assert "tables are chosen by" in page(shown) and copies(tmp_data_dir) == []
+        assert "statistics source" in page(shown) and copies(tmp_data_dir) == []
 
 
 def tuner_is_another(client: Client, pid: int) -> bool:

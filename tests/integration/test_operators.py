@@ -92,7 +92,7 @@ def the_command_shows_them(data: list[str]) -> None:
     assert shown.exit_code == 0 and "last match" in shown.output and "count-0" in shown.output
     found = runner.invoke(cli, ["stats", "owner", "bob", "--json", *data])
     assert json.loads(found.stdout)[0]["matches"] == 5
-    assert "Nothing is counted" in runner.invoke(cli, ["stats", "group", "7", *data]).output
+    assert "No group counters" in runner.invoke(cli, ["stats", "group", "7", *data]).output
     assert (
         runner.invoke(cli, ["listen", *data]).exit_code
         == runner.invoke(cli, ["stats", "all", *data]).exit_code

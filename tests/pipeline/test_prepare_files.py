@@ -156,7 +156,7 @@ def test_commands_say_what_was_rejected_and_why(spark: SparkSession, tmp_path: P
     assert said.exit_code == 1, said.output
     assert "3 rows of 1 file: 2 events, 1 rejected" in said.stdout
     assert "1  attribute 'n' has domain integer and takes a whole number of 64 bits" in said.stdout
-    assert "Left out, not declared: more" in said.stderr
+    assert "Ignored undeclared columns: more" in said.stderr
     again = CliRunner().invoke(cli, [*command, "--json"])
     assert again.exit_code == 1
     assert json.loads(again.stdout)["error"]["condition"] == "the output exists"

@@ -89,7 +89,7 @@ def test_data_directory(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
     (tmp_path / "file").touch()
     below_a_file = checks.check_data_dir(tmp_path / "file" / "data")
-    assert below_a_file.state == "missing" and "cannot be made" in below_a_file.detail
+    assert below_a_file.state == "missing" and "cannot be created" in below_a_file.detail
     (tmp_path / "file").unlink()
     assert checks.check_data_dir(Path("/proc/no such/data")).state == "missing"
     assert not (tmp_path / "new").exists()

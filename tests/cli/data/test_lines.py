@@ -108,7 +108,7 @@ def test_a_refused_batch_is_named(tmp_data_dir: Path, as_array: bool) -> None:
         places |= {"first_line": 5, "last_line": 6}
     assert last["error"] == {"code": "poison_batch", "condition": "the batch is poison", **places}
     where = "event 2" if as_array else "lines 5 to 6 (events 2 to 3)"
-    assert f"without an answer: {where}; 2 events published before.\nError: the batch is" in result.stderr
+    assert f"not acknowledged: {where}; 2 events published before.\nError: the batch is" in result.stderr
 
 
 def test_ids_to_remove_come_from_a_file(tmp_data_dir: Path) -> None:

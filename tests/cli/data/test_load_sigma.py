@@ -183,7 +183,7 @@ def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
     assert "Image" in json.loads(sent[2]), "the package's aliases are there"
     with pytest.raises(EventError, match="object") as caught:
         list(normalised_lines([b"\n", b'[{"EventID": 1}]'], form))
-    assert "one JSON object a line" in (caught.value.remedy or "")
+    assert "one JSON object per line" in (caught.value.remedy or "")
     extra.write_text("{}\n")
     wrong = CliRunner().invoke(cli, ["publish", str(extra), "--map", "a=b"])
-    assert wrong.exit_code == 2 and "go with --sigma" in wrong.output
+    assert wrong.exit_code == 2 and "require --sigma" in wrong.output

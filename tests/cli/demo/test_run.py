@@ -206,7 +206,7 @@ def test_where_the_pipeline_cannot_run_the_demonstration_says_so(monkeypatch: py
     monkeypatch.setattr(prepared, "check_spark", lambda: None)
     monkeypatch.setattr(prepared.sys, "executable", "/bin/false")
     assert run._prepare(options, run.Screen(said.append)) is None
-    assert any("without Spark: the job ended with 1" in line for line in said)
+    assert any("without Spark: the job exited with code 1" in line for line in said)
 
 
 @pytest.mark.cluster

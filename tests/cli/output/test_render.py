@@ -160,13 +160,13 @@ def test_tuning_is_shown_in_words_with_units_and_fits() -> None:
         "3 ms",
         "0: 2, 1: 62",
         "something new",
-        "generation to come",
+        "pending generation",
     ):
         assert piece in text
     assert "_" not in text
     assert max(map(len, text.splitlines())) <= 80
     assert tune.sentence({"generation": 3, **TUNING["layout"], "subscriptions": 1, "clusters": 1}) == (
-        "Generation 2 answers: 1 subscription in 1 cluster, 2.0 KiB, built in 0.005 s."
+        "Index rebuilt as generation 2: 1 subscription in 1 clause cluster, 2.0 KiB, built in 0.005 s."
     )
 
 

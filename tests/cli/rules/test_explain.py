@@ -160,7 +160,7 @@ def test_an_expression_is_explained_on_the_first_event(event_file: Path) -> None
     assert result.exit_code == 0
     assert result.stdout.splitlines() == [
         "- n > 5   [n is 3]",
-        "does not hold: 1 predicate would have to come out otherwise",
+        "does not hold: 1 predicate would have to change",
     ]
     assert call('{"attr": "n", "op": "=", "value": 3}', "--event", event_file).stdout.endswith("holds\n")
 
@@ -170,7 +170,7 @@ def test_a_rule_is_found_by_its_id_and_an_event_by_its_line(event_file: Path, ru
     assert result.stdout.splitlines()[:2] == ["one", "- n = 3   [n is missing]"]
     result = call("on", "--rules", rules, "--event", event_file)
     assert result.exit_code == 1
-    assert "There are: one" in result.stderr
+    assert "Similar titles: one" in result.stderr
     for line in ("1", "9"):
         assert call("one", "--rules", rules, "--event", event_file, "--line", line).exit_code == 1
 

@@ -145,7 +145,7 @@ def test_an_empty_log_and_no_rules_are_no_error(rules: Path, tmp_path: Path) -> 
     empty = tmp_path / "empty"
     empty.write_bytes(b"")
     result = call("--rules", rules, empty)
-    assert (result.exit_code, result.stdout) == (0, "No rule holds on any event.\n")
+    assert (result.exit_code, result.stdout) == (0, "No rule matched any event.\n")
     assert call("--rules", empty, empty).exit_code == 0
 
 
