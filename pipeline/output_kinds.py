@@ -54,6 +54,12 @@ COMPANIONS = {
 }
 """Any Spark table has the same file names. These entries count as a result only beside a companion."""
 
+REJECT_COLUMNS = {
+    "events": ["file", "row", "column", "reason", "value"],
+    "subscriptions": ["file", "row", "line", "error", "code"],
+}
+"""One ``rejects`` table vouches for one of these. Where both are present, its columns say for which."""
+
 SIGNATURES = {
     "statistics.packed": rb"\APSCPACK\n",
     "current.json": rb'"format":\s*\d+,\s*"generation":',

@@ -17,7 +17,14 @@ from weakref import WeakKeyDictionary
 
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.pipeline.io.row_positions import has_scheme, local_path
-from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, COMPANIONS, SIGNATURES, STREAM, OutputKind
+from pubsub_cluster.pipeline.output_kinds import (
+    CHECKPOINT,
+    COMPANIONS,
+    REJECT_COLUMNS,
+    SIGNATURES,
+    STREAM,
+    OutputKind,
+)
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -192,11 +199,27 @@ def _remote_files(spark: SparkSession, uri: str) -> list[str]:
 
 
 def _check_names(output: Place, kind: OutputKind, files: Iterable[str], entries: set[str]) -> None:
+    unproven = {entry for entry, companions in COMPANIONS.items() if not companions & entries}
+    if REJECT_COLUMNS.keys() <= entries:
+        found = _reject_columns(output)
+        unproven |= {entry for entry, columns in REJECT_COLUMNS.items() if columns != found}
     for name in files:
         entry = name.partition("/")[0]
-        is_alone = entry in COMPANIONS and not COMPANIONS[entry] & entries and "/_temporary/" not in name
+        is_alone = entry in unproven and "/_temporary/" not in name
         if re.fullmatch(kind.replaces, entry) and (is_alone or not re.fullmatch(kind.files, name)):
             raise _not_a_result(f"{output}/{name}")
+
+
+def _reject_columns(output: Place) -> list[str]:
+    """Return the columns of a local output's ``rejects`` table; none if it cannot be read."""
+    import pyarrow.parquet as pq
+
+    folder = local_path(output)
+    part = None if folder is None else min(folder.glob("rejects/part-*.parquet"), default=None)
+    try:
+        return [] if part is None else list(pq.read_schema(part).names)
+    except (OSError, ValueError):
+        return []
 
 
 def _not_a_result(path: Place) -> CallerError:

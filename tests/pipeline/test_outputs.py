@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
@@ -101,6 +103,22 @@ def test_an_earlier_result_is_accepted_until_it_has_a_link() -> None:
     check_output("out", output_kinds.MATCHES, ["out-of-town", "lake"])
     Path("out/outcome=reject").symlink_to("../lake/events")
     assert FOREIGN in refusal(f"{MATCH} out")
+
+
+@pytest.mark.parametrize("prepared", ["events", "subscriptions"])
+def test_rejects_vouch_only_for_their_own_table(prepared: str) -> None:
+    from pubsub_cluster.pipeline.prepare import subscriptions, tables
+
+    own, other, columns = output_kinds.SUBSCRIPTIONS, output_kinds.EVENTS, list(subscriptions.REJECTS)
+    if prepared == "events":
+        own, other, columns = other, own, [column.split()[0] for column in tables.REJECTS.split(",")]
+    create(*(f"out/{entry}/{PART}" for entry in ("events", "subscriptions", "rejects")))
+    with pytest.raises(CallerError, match=FOREIGN):  # the rejects are unreadable
+        check_output("out", own, [])
+    pq.write_table(pa.table({name: [""] for name in columns}), f"out/rejects/{PART}")
+    check_output("out", own, [])
+    with pytest.raises(CallerError, match=FOREIGN):
+        check_output("out", other, [])
 
 
 def test_uris(tmp_path: Path) -> None:
