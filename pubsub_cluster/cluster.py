@@ -1,4 +1,4 @@
-"""A whole cluster for a script or a test: real processes, real shared memory, gone at the end."""
+"""Starts and stops a complete local cluster from a script or a test."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ class Cluster:
     Parameters
     ----------
     data_dir : path, optional
-        Kept at the end; without it a temporary directory is used and removed.
+        Kept after the cluster stops. By default, a temporary directory is created and then removed.
     shards, replicas : int
     schema : Schema
     start_timeout_s : float
     **settings : object
-        Further fields of `ClusterConfig`.
+        Other fields of `ClusterConfig`.
 
     Examples
     --------
@@ -57,7 +57,7 @@ class Cluster:
     ) -> None:
         self._temporary = data_dir is None
         if data_dir is None:
-            # Short, so that the sockets' paths fit into the system's 107 bytes.
+            # A short prefix, because Unix socket paths are limited to 107 bytes.
             self.data_dir = Path(tempfile.mkdtemp(prefix="psc-"))
         else:
             self.data_dir = Path(data_dir)
@@ -69,12 +69,12 @@ class Cluster:
         self.started: dict[str, Any] = {}
 
     def start(self) -> Cluster:
-        """Start the coordinator and wait until every worker takes tasks.
+        """Start the coordinator and wait until every worker is ready.
 
         Raises
         ------
         StartError, StoreError
-            As the coordinator says; nothing is left running.
+            The coordinator failed to start. No process is left running.
         """
         ready_read, ready_write = os.pipe()
         arguments = ["--ready-fd", str(ready_write), "--parent", str(os.getpid())]
@@ -99,7 +99,7 @@ class Cluster:
         return self
 
     def stop(self) -> None:
-        """Stop every process and, with a temporary directory, remove it."""
+        """Stop all processes, and remove the data directory if it is temporary."""
         if self._process is not None:
             self._process.terminate()
             try:
@@ -112,7 +112,7 @@ class Cluster:
             shutil.rmtree(self.data_dir, ignore_errors=True)
 
     def kill(self) -> None:
-        """Kill the coordinator with SIGKILL, as a crash would; `start` brings the cluster back."""
+        """Kill the coordinator with SIGKILL, as a crash would; `start` restarts the cluster."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -123,7 +123,7 @@ class Cluster:
         return Client(self.data_dir, **options)
 
     def pids(self) -> dict[str, int | list[int | None] | None]:
-        """Return the pids of coordinator, tuner and workers, as of now."""
+        """Return the current process ids of the coordinator, the tuner and the workers."""
         with self.client() as client:
             found = client.status()
         workers = [worker["pid"] for worker in found["workers"]]
@@ -149,11 +149,11 @@ def _read_ready(descriptor: int, timeout_s: float) -> dict[str, Any]:
             raise StartError(
                 "the cluster was not ready in time",
                 limit=f"{timeout_s} s",
-                remedy="Look at its messages on standard error; `pubsub-cluster doctor` checks the machine.",
+                remedy="See its log on standard error, or run `pubsub-cluster doctor`.",
             )
         piece = os.read(descriptor, 1 << 16)
         if not piece:
-            raise StartError("the coordinator ended before it was ready", remedy="Look at standard error.")
+            raise StartError("the coordinator ended before it was ready", remedy="See standard error.")
         text += piece
     body = orjson.loads(text)
     if "error" in body:
@@ -161,5 +161,5 @@ def _read_ready(descriptor: int, timeout_s: float) -> dict[str, Any]:
         raise error
     ready = body.get("ready")
     if not isinstance(ready, dict):
-        raise ClusterError("the coordinator said something unexpected", seen=body)
+        raise ClusterError("the coordinator sent an unexpected startup message", seen=body)
     return ready

@@ -1,11 +1,10 @@
-"""Three accounts of the same subscriptions, compared: the change table, the catalogue, the layout's answers.
+"""Checks that the change table, the catalogue and the layout agree.
 
-All live subscriptions by handle, all rows of the layout against the rows that it should cover; then, for a
-sample, everything that is told of a subscription, and what the matching engine answers for events that are
-made from the sample's constants, against a plain evaluation of the expressions as they were given.
+Handles and layout rows are compared in full. For a random sample of subscriptions, the stored fields are
+compared with the catalogue, and the matching engine with the naive matcher on events built from the sample's
+constants.
 
-A process of its own, like the keeper (`coordinator.maintenance.process`): ``python -m
-pubsub_cluster.verification``.
+Runs as a separate process, like `coordinator.maintenance.process`: ``python -m pubsub_cluster.verification``.
 """
 
 from __future__ import annotations
@@ -44,21 +43,21 @@ from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 
 EVENTS = 64
 EXAMPLES = 8
-BESIDE = {Operator.LT: -1, Operator.GT: 1}  # a number that fulfils the comparison, unlike its constant
+OFFSETS = {Operator.LT: -1, Operator.GT: 1}  # added to a constant to satisfy a strict comparison
 
 
 class _Verification:
-    """Counts, and the first few differences in words."""
+    """Counts differences and describes the first few."""
 
     def __init__(self, connection: sqlite3.Connection, task: MaintenanceTask) -> None:
-        # First what the coordinator may exchange: reading the table takes long.
+        # Attach first: reading the table is slow, and the coordinator may replace these segments meanwhile.
         self._reader = CatalogueReader.attach(task.catalogue)
         self._layout = attach_layout(task.layout) if task.layout else None
         self._connection = connection
         self._task = task
         self._found = found = live_changes(connection, task.store_path, task.version)
         self._schema = Schema.from_json(orjson.loads(task.schema))
-        # Types say which events are valid, not what matches: those that are made here need none.
+        # Event types affect validation, not matching, so the generated events need none.
         self._untyped = replace(self._schema, types=None)
         self._limits = Limits(**task.limits)
         self._compiler = Compiler(self._schema, self._limits)
@@ -76,24 +75,24 @@ class _Verification:
             "in_layout": 0 if self._layout is None else len(self._layout.row_catalogue),
         }
 
-    def differ(self, text: str, count: int = 1) -> None:
-        """Enter differences of one sort."""
+    def report(self, text: str, count: int = 1) -> None:
+        """Record differences of one kind."""
         self.differences += count
         if count and len(self.examples) < EXAMPLES:
             self.examples.append(text)
 
     def compare_handles(self) -> None:
-        """The table against the catalogue."""
+        """Compare the handles in the change table with those in the catalogue."""
         stored = set(self._found.handles.tolist())
         for title, handles in (
             ("only in the change table", stored - self._row_of.keys()),
             ("only in the catalogue", self._row_of.keys() - stored),
         ):
             if handles:
-                self.differ(f"{title}: handle {min(handles)} and {len(handles) - 1} more", len(handles))
+                self.report(f"{title}: handle {min(handles)} and {len(handles) - 1} more", len(handles))
 
     def compare_layout(self) -> None:
-        """The catalogue against the rows that the layout says it covers."""
+        """Compare the catalogue's live rows with the rows in the layout."""
         if self._layout is None:
             return
         base_rows, version = self._task.base_counts[0], int(self._layout.info[LAYOUT_INFO.index("version")])
@@ -102,13 +101,13 @@ class _Verification:
         covered[self._layout.row_catalogue] = True
         for title, rows in (
             ("not in the layout", np.flatnonzero(~removed & ~covered)),
-            ("dead, and in the layout", np.flatnonzero(removed & covered)),
+            ("removed but still in the layout", np.flatnonzero(removed & covered)),
         ):
             if len(rows):
-                self.differ(f"{title}: row {rows[0]} and {len(rows) - 1} more", len(rows))
+                self.report(f"{title}: row {rows[0]} and {len(rows) - 1} more", len(rows))
 
     def sample(self) -> list[Change]:
-        """Draw live subscriptions."""
+        """Return a random sample of the live subscriptions."""
         live = self._found.live
         size = min(self._task.sample, len(live))
         drawn = set(np.random.default_rng().choice(live, size, replace=False).tolist())
@@ -120,46 +119,46 @@ class _Verification:
         ]
 
     def compare_one(self, change: Change) -> None:
-        """A stored subscription against its row."""
+        """Compare a stored subscription with its catalogue row."""
         row = self._row_of.get(change.handle)
         if row is None:
-            return  # it is counted already
+            return  # reported by `compare_handles`
         reader, columns = self._reader, self._reader.columns
         given = (change.valid_from, change.valid_until)
         window = None
         if given != (None, None):
             window = INT64_MIN if given[0] is None else given[0], INT64_MAX if given[1] is None else given[1]
         if window is not None and window[1] <= self._task.clock_us:
-            return  # it is over for good: an epoch keeps nothing but its name
+            return  # expired: compaction drops its expression
         owner = int(columns.owner[row])
         form = self._normalised(msgspec.json.decode(change.expression or b""))
         for what, stored, held in (
             ("id", change.subscription_id, reader.subscription_id(row)),
             ("owner", change.owner, reader.owner_name(owner) if owner >= 0 else None),
             ("window", window, window_of(columns, self._counts.windows, row)),
-            ("expression", _meaning(form), _meaning(reader.normal_form(row))),
+            ("expression", _comparable(form), _comparable(reader.normal_form(row))),
         ):
             if stored != held:
-                self.differ(f"{change.subscription_id}: the {what} in the catalogue is not the stored one")
+                self.report(f"{change.subscription_id}: the {what} in the catalogue differs from the store")
 
     def compare_answers(self, changes: list[Change]) -> None:
-        """What the engine answers for events made from the sample, against a plain evaluation."""
+        """Compare the engine with the naive matcher on events built from the sample."""
         naive = NaiveMatcher(self._untyped, self._limits)
-        asked: list[dict[str, Any]] = []
+        candidates: list[dict[str, Any]] = []
         clock_us = self._task.clock_us
         changes = [c for c in changes if c.valid_until is None or c.valid_until > clock_us]
         for change in changes:
             expression = self._expression(change)
             naive.subscribe(change.subscription_id, expression)
-            if len(asked) < EVENTS:
-                asked.append(dict(_values(expression)))
+            if len(candidates) < EVENTS:
+                candidates.append(dict(_values(expression)))
         events, expected = [], []
-        for event in asked:
+        for event in candidates:
             try:
                 expected.append(set(naive.match(event)))
                 events.append(event)
             except PubSubError:
-                continue  # values that cannot stand in one event
+                continue  # these values do not form a valid event
         rows = [self._row_of[change.handle] for change in changes if change.handle in self._row_of]
         answers = self._answers(events, np.array(sorted(rows), np.int64))
         self.facts["events"] = len(events)
@@ -168,7 +167,7 @@ class _Verification:
             if ours != theirs:
                 name = min(ours ^ theirs)
                 verb = "does not match" if name in theirs else "matches"
-                self.differ(f"{name} {verb} {event} in the layout", len(ours ^ theirs))
+                self.report(f"{name} {verb} {event} in the layout", len(ours ^ theirs))
 
     def _answers(self, events: list[dict[str, Any]], rows: Any) -> list[set[str]]:
         if not events:
@@ -202,32 +201,32 @@ class _Verification:
 
 
 def verify(task: MaintenanceTask) -> dict[str, Any]:
-    """Compare; return the counts, and the first differences in words.
+    """Run all comparisons; return the counts and descriptions of the first differences.
 
     Raises
     ------
     StoreError
         The change table is damaged.
     SegmentError
-        The layout was exchanged just now.
+        The layout was replaced before it could be attached.
     """
     with table(task.store_path) as connection:
-        return _verified(_Verification(connection, task))
+        return _run(_Verification(connection, task))
 
 
-def _verified(at_work: _Verification) -> dict[str, Any]:
-    at_work.compare_handles()
-    at_work.compare_layout()
-    changes = at_work.sample()
+def _run(check: _Verification) -> dict[str, Any]:
+    check.compare_handles()
+    check.compare_layout()
+    changes = check.sample()
     for change in changes:
-        at_work.compare_one(change)
-    at_work.facts["compared"] = len(changes)
-    at_work.compare_answers(changes)
-    return {**at_work.facts, "differences": at_work.differences, "examples": at_work.examples}
+        check.compare_one(change)
+    check.facts["compared"] = len(changes)
+    check.compare_answers(changes)
+    return {**check.facts, "differences": check.differences, "examples": check.examples}
 
 
-def _meaning(form: NormalForm) -> Any:
-    """Return a form without the numbers that its predicates happen to have."""
+def _comparable(form: NormalForm) -> Any:
+    """Return a normal form in a shape that does not depend on how its predicates are numbered."""
 
     def literal(code: int) -> Any:
         return (form.predicates[code >> 1], code & 1)
@@ -238,7 +237,7 @@ def _meaning(form: NormalForm) -> Any:
 
 
 def _values(expression: Expression) -> Iterator[tuple[str, Any]]:
-    """Yield values for attributes that some atoms of an expression ask for."""
+    """Yield (attribute, value) pairs that satisfy some atoms of an expression."""
     match expression:
         case And(children) | Or(children):
             for child in children:
@@ -251,13 +250,13 @@ def _values(expression: Expression) -> Iterator[tuple[str, Any]]:
             elif value is None:
                 value = lo
             if isinstance(value, int | float) and not isinstance(value, bool):
-                value += BESIDE.get(operator, 0)
+                value += OFFSETS.get(operator, 0)
             if value is not None:
                 yield name, value
 
 
 def main() -> int:
-    """Carry out the verification task on standard input."""
+    """Run the verification task read from standard input."""
     return run_task(verify)
 
 
