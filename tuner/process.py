@@ -199,7 +199,7 @@ class TunerLoop:
                 catalogue,
                 counts,
                 request.version,
-                self._events.decoded() if self._imported is None else self._imported,
+                self._events.decoded(catalogue, counts) if self._imported is None else self._imported,
                 request.generation,
                 partition_count=self._setup.partition_count,
                 configuration=self._live.configure,
@@ -245,9 +245,8 @@ class TunerLoop:
     def _form_groups(self, request: wire.FormGroups) -> None:
         try:
             catalogue = self._catalogues.of(request.catalogue_segment)
-            segment, summary = form_group_map(
-                catalogue, request, self._events.decoded().events(), self._owner
-            )
+            sample = self._events.decoded(catalogue, CatalogueCounts(*request.counts))
+            segment, summary = form_group_map(catalogue, request, sample.events(), self._owner)
         except Exception as error:
             log.exception("no groups were formed")
             shown = (

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import operator
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -20,6 +20,7 @@ from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
 from pubsub_cluster.coordinator.subscriptions.metadata import MetadataTable
 from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
 from pubsub_cluster.coordinator.subscriptions.staging import Answer, LiveSubscription, Staged, Staging
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError, StartError, UnknownIdError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Schema
@@ -304,12 +305,16 @@ class Registry:
         else:
             names = [text[first:stop].decode() for first, stop in bounds]
         go_on()
-        self._live.fill(names)
-        for name, data in snapshot.metadata.items():
-            self._metadata.put(name, data)
-        self.live_count = rows
-        self.row_versions.fill(snapshot.row_version)
+        self.adopt_rows(names, snapshot.metadata, snapshot.row_version)
         self.start_at(snapshot.facts.version, snapshot.facts.next_handle)
+
+    def adopt_rows(self, names: Sequence[str], metadata: Mapping[str, bytes], row_version: I8) -> None:
+        """Register the rows that the catalogue already holds, all live; only on a new registry."""
+        self._live.fill(names)
+        for name, data in metadata.items():
+            self._metadata.put(name, data)
+        self.live_count = len(names)
+        self.row_versions.fill(row_version)
 
     def start_at(self, version: int, next_handle: int) -> None:
         """Give no version up to this one again, and no handle below; the catalogue is at this version."""

@@ -15,9 +15,18 @@ from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, subscription_from
 from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
+from pubsub_cluster.coordinator.storage.clock import Clock
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.embedded import saving
-from pubsub_cluster.embedded.inputs import Event, change_items, chunks_of, document_of, written_form
+from pubsub_cluster.embedded.inputs import (
+    Event,
+    change_items,
+    chunks_of,
+    document_of,
+    plain_name,
+    timestamp_of,
+    written_form,
+)
 from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Explanation, Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
@@ -59,10 +68,10 @@ class Engine:
         self._lock = threading.Lock()
         self._save_lock = threading.Lock()  # keeps an older state from replacing a newer one
         self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1))
-        self._registry = self._table.registry
         self._matcher = Matcher(self._table, sampling)
         self._clock = Clock(injected_clock)
         self._has_injected_clock = injected_clock
+        self._generation_offset = 0
 
     # -- changes -----------------------------------------------------------------------------------
 
@@ -85,15 +94,15 @@ class Engine:
         CallerError
             The expression is not well formed, or the id exists; nothing is changed.
         """
-        item = {"id": id, "expr": written_form(expression)}
+        item: dict[str, Any] = {"id": plain_name(id), "expr": written_form(expression)}
         if valid_from is not None or valid_until is not None:
             item.update(valid_from=valid_from, valid_until=valid_until)
         if owner is not None:
-            item["owner"] = owner
+            item["owner"] = plain_name(owner)
         if metadata is not None:
             item["metadata"] = metadata
         with self._lock:
-            return Subscribed(self._table.change(self._registry.stage_subscribe, item))
+            return Subscribed(self._table.change(Registry.stage_subscribe, item))
 
     def subscribe_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
@@ -118,10 +127,10 @@ class Engine:
         **window: int | Keep | None,
     ) -> Subscribed:
         """Replace an expression, and ``metadata``, ``valid_from`` and ``valid_until`` where given."""
-        item = {"id": id, "expr": written_form(expression), "metadata": metadata, **window}
+        item = {"id": plain_name(id), "expr": written_form(expression), "metadata": metadata, **window}
         given = {name: value for name, value in item.items() if value is not KEEP}
         with self._lock:
-            return Subscribed(self._table.change(self._registry.stage_update, given))
+            return Subscribed(self._table.change(Registry.stage_update, given))
 
     def update_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
@@ -132,7 +141,7 @@ class Engine:
     def unsubscribe(self, id: str) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
         with self._lock:
-            self._table.change(self._registry.stage_unsubscribe, id)
+            self._table.change(Registry.stage_unsubscribe, id)
 
     def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
         """Remove many subscriptions; return an error or None for each id."""
@@ -181,7 +190,7 @@ class Engine:
         """
         format, document = document_of(event)
         if at is not None:
-            check_timestamp("at", at)
+            at = timestamp_of(at)
             if not self._has_injected_clock:
                 raise CallerError(
                     "this engine judges validity by the system's clock",
@@ -200,14 +209,17 @@ class Engine:
         ----------
         batch : list of dict, mapping of str to array, or bytes
         at : int, optional
-            Time of acceptance; only with an injected clock.
+            Time of acceptance; it advances an injected clock, and otherwise applies to this call alone.
         ids : bool
             Return text ids too.
         """
         table, payload = self._table, payload_of(batch)
         check_payload(payload.header, payload.buffers, table.limits)
+        if at is not None:
+            at = timestamp_of(at)
         with self._lock:
-            offsets, rows, refused = self._matcher.match_batch(payload, self._clock.at(at))
+            now_us = self._clock.at(at) if at is None or self._has_injected_clock else at
+            offsets, rows, refused = self._matcher.match_batch(payload, now_us)
             return Matches(
                 len(offsets) - 1,
                 len(rows),
@@ -215,8 +227,8 @@ class Engine:
                 table.reader.columns.handle.take(rows),
                 offsets[1:] - offsets[:-1],
                 {**refused, **payload.refused},
-                self._matcher.generation,
-                self._registry.version,
+                self.generation,
+                self._table.registry.version,
                 table.ids.take(rows).tolist() if ids else None,
             )
 
@@ -229,12 +241,12 @@ class Engine:
         """
         table = self._table
         if at is not None:
-            check_timestamp("at", at)
+            at = timestamp_of(at)
         format, document = document_of(event)
         header, buffers, _ = payload_from_documents(format, [document])
         check_payload(header, buffers, table.limits)
         with self._lock:
-            _, row, _ = self._registry.live(id)
+            _, row, _ = self._table.registry.live(id)
             raw = decode_payload(header, buffers, table.schema, table.limits)
             if raw.refused:
                 raise raw.refused[0]
@@ -243,20 +255,24 @@ class Engine:
 
     @property
     def generation(self) -> int:
-        """How many times the index has been built."""
-        return self._matcher.generation
+        """How many times the index has been built; if assigned, it counts on from that value."""
+        return self._matcher.generation + self._generation_offset
+
+    @generation.setter
+    def generation(self, value: int) -> None:
+        self._generation_offset = value - self._matcher.generation
 
     def rebuild(self, partition_count: int = 1) -> int:
         """Build the index now instead of during a later match; return its generation. Never required."""
         with self._lock:
-            self._matcher.index().rebuild(partition_count)
-            return self._matcher.generation
+            self._matcher.rebuild(partition_count)
+            return self.generation
 
     # -- listing -----------------------------------------------------------------------------------
 
     def __len__(self) -> int:
         """Return the number of subscriptions."""
-        return self._registry.live_count
+        return self._table.registry.live_count
 
     def __bool__(self) -> bool:
         """Return True even when empty, so that ``engine or Engine()`` keeps the engine."""
@@ -266,7 +282,7 @@ class Engine:
         """Return whether a subscription has this id."""
         with self._lock:
             try:
-                self._registry.live(id)
+                self._table.registry.live(id)
             except CallerError:
                 return False
             return True
@@ -293,7 +309,7 @@ class Engine:
         UnknownIdError
         """
         with self._lock:
-            name, row, live = self._registry.live(id)
+            name, row, live = self._table.registry.live(id)
             written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
         metadata = None if live.metadata is None else orjson.loads(live.metadata)
         return {"id": name, **live._asdict(), "metadata": metadata, **written}

@@ -11,6 +11,7 @@ from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.protocol.batch import Payload
+from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
@@ -43,17 +44,22 @@ class Index:
         self._attached, self._is_new = EMPTY_GENERATION, True
         self._removed_count = table.registry.removed_count
         self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
-        self._reader = table.reader
+        self._reader: CatalogueReader | None = table.reader
+
+    def discard(self) -> None:
+        """Make the next call start again from the table, as after a compaction."""
+        self._reader = None
 
     def rebuild(self, partition_count: int = 1) -> None:
         """Index all subscriptions."""
-        if self._reader is not self._table.reader:
+        reader = self._table.reader
+        if self._reader is not reader:
             self._open_catalogue()
         started_s, registry = time.thread_time(), self._table.registry
         counts, generation = registry.catalogue.counts(), self.generation + 1
         try:
-            events = self._sample.decoded()
-            layout = build_layout(self._reader, counts, registry.version, events, generation, partition_count)
+            events = self._sample.decoded(reader, counts)
+            layout = build_layout(reader, counts, registry.version, events, generation, partition_count)
             self._matcher.attach_layout(generation, layout, counts)
         finally:  # a failed build is not repeated at once either
             build_s = time.thread_time() - started_s

@@ -7,12 +7,12 @@ from itertools import islice
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
+import numpy as np
 
-from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items
+from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
+from pubsub_cluster.coordinator.storage.clock import check_timestamp
 from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.language.limits import INT64_MAX
-from pubsub_cluster.language.syntax.json_form import expression_to_json
-from pubsub_cluster.language.syntax.python_form import to_expression
 from pubsub_cluster.protocol.batch.payload import document_from_dict
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Fields
@@ -45,11 +45,23 @@ def document_of(event: Event) -> tuple[str, bytes]:
     )
 
 
-def written_form(expression: Any) -> Any:
-    """Return an expression in its text or JSON form."""
-    if isinstance(expression, (str, Mapping)):
+def written_form(expression: Any) -> str | msgspec.Raw:
+    """Return an expression as plain text, or encoded as a client would send it."""
+    if type(expression) is str:
         return expression
-    return expression_to_json(to_expression(expression))
+    return msgspec.Raw(expression_json(dict(expression) if isinstance(expression, Mapping) else expression))
+
+
+def plain_name(name: str | None) -> str | None:
+    """Convert an instance of a subclass of `str`, such as NumPy's, which could not be saved."""
+    return str.__str__(name) if isinstance(name, str) else name
+
+
+def timestamp_of(at: Any) -> int:
+    """Return the `at` argument as a Python integer; raises `ProtocolError`."""
+    timestamp: int = int(at) if isinstance(at, np.integer) else at
+    check_timestamp("at", timestamp)
+    return timestamp
 
 
 def chunks_of(items: Iterable[T]) -> Iterator[list[T]]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -11,13 +12,18 @@ import numpy as np
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch.decode_rows import decode_event
 
 SUBSCRIPTIONS_MAX = 1_000
 BATCH_SIZE_BYTES_MAX = 1 << 20
 CALL_S_MAX = 0.5
 """CPU time after which a batch is left to the kernels."""
+ATTRIBUTE_VALUES_MAX = 512
+"""Bounds the time of one predicate: comparing two attributes tries every pair of their values."""
+TESTS_PER_CLOCK_READING = 64
 
 
 class MatchedRows(NamedTuple):
@@ -51,15 +57,16 @@ class Interpreter:
             return None
         started_s = time.thread_time()
         self._follow_changes()
-        raw = decode_payload(payload.header, payload.buffers, table.schema, table.limits)
         offsets = [0]
         rows: list[int] = []
-        for event_idx in range(raw.event_count):
-            if time.thread_time() - started_s > CALL_S_MAX:
+        refused: dict[int, EventError] = {}
+        for event_idx, event in enumerate(self._events(payload)):
+            if isinstance(event, EventError):
+                event.fields["event_index"] = event_idx
+                refused[event_idx] = event
+            elif (holding := self._holding(event, started_s + CALL_S_MAX)) is None:
                 return None
-            if event_idx not in raw.refused:
-                values = event_values(raw, event_idx)
-                holding = [row for row, test in self._tests.items() if test(values)]
+            else:
                 rows += [row for row in holding if table.is_in_window(row, now_us)]
             offsets.append(len(rows))
         self.spent_s += time.thread_time() - started_s
@@ -67,7 +74,34 @@ class Interpreter:
             from pubsub_cluster.workers.delta.pairs import too_many_matches  # imports Numba
 
             raise too_many_matches(len(rows), table.limits.matches_per_batch_max)
-        return MatchedRows(np.array(offsets, np.int64), np.array(rows, np.int32), raw.refused)
+        return MatchedRows(np.array(offsets, np.int64), np.array(rows, np.int32), refused)
+
+    def _events(self, payload: Payload) -> Iterator[FlatEvent | EventError]:
+        """Decode documents one at a time, so that the time limit covers decoding too."""
+        (header, buffers, _), table = payload, self._table
+        if header["format"] == "columns":
+            raw = decode_payload(header, buffers, table.schema, table.limits)
+            yield from (raw.refused.get(at) or event_values(raw, at) for at in range(raw.event_count))
+            return
+        reader, data = event_reader(table.schema, table.limits), memoryview(buffers[1])
+        for start, stop in pairwise(np.frombuffer(buffers[0], "<i8").tolist()):
+            try:
+                yield reader.flatten(decode_event(data[start:stop], header["format"]))
+            except EventError as error:
+                yield error
+
+    def _holding(self, event: FlatEvent, deadline_s: float) -> list[int] | None:
+        """Return the rows whose expressions hold; None if the event is too large or the time is up."""
+        longest = max(map(len, event.values()), default=1)
+        if longest > ATTRIBUTE_VALUES_MAX:
+            return None
+        step, rows = max(TESTS_PER_CLOCK_READING // longest, 1), []
+        for number, (row, test) in enumerate(self._tests.items()):
+            if number % step == 0 and time.thread_time() > deadline_s:
+                return None
+            if test(event):
+                rows.append(row)
+        return rows
 
     def _follow_changes(self) -> None:
         table = self._table

@@ -8,6 +8,7 @@ from pubsub_cluster.embedded.interpreter import Interpreter, MatchedRows
 from pubsub_cluster.embedded.policy import INFORMED_EVENTS
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
@@ -47,7 +48,7 @@ class Matcher:
         """Layouts built so far."""
         return 0 if self._index is None else self._index.generation
 
-    def index(self) -> Index:
+    def _opened_index(self) -> Index:
         """Return the index; the interpreter is not used again."""
         if self._index is None:
             from pubsub_cluster.embedded.index import Index  # imports Numba
@@ -55,6 +56,14 @@ class Matcher:
             self._index = Index(self._table, self._sample)
             del self._interpreter
         return self._index
+
+    def rebuild(self, partition_count: int) -> None:
+        """Index all subscriptions now."""
+        try:
+            self._opened_index().rebuild(partition_count)
+        except BaseException as error:
+            self._recover_from(error)
+            raise
 
     def match_batch(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload."""
@@ -64,23 +73,36 @@ class Matcher:
             found = self._interpreter.match(payload, now_us)
             if found is not None:
                 return found
-        return self.index().match(payload, now_us)
+        try:
+            return self._opened_index().match(payload, now_us)
+        except BaseException as error:
+            self._recover_from(error)
+            raise
 
     def match_document(self, format: str, document: bytes, now_us: int) -> I4 | I8:
         """Match one event; raises `EventError` if it is refused. The rows are valid until the next call."""
         if self._index is not None and len(document) <= self._document_bytes_max:
-            if self._calls_to_skip:
-                self._calls_to_skip -= 1
-                return self._index.match_document(format, document, now_us)
-            if self._is_sample_due():
-                self._sample.add_document(format, document)
-            return self._index.match_document_timed(format, document, now_us, self._calls_to_skip + 1)
+            try:
+                if self._calls_to_skip:
+                    self._calls_to_skip -= 1
+                    return self._index.match_document(format, document, now_us)
+                if self._is_sample_due():
+                    self._sample.add_document(format, document)
+                return self._index.match_document_timed(format, document, now_us, self._calls_to_skip + 1)
+            except BaseException as error:
+                self._recover_from(error)
+                raise
         payload = payload_from_documents(format, [document])
         check_payload(payload.header, payload.buffers, self._table.limits)
         _, rows, refused = self.match_batch(payload, now_us)
         if refused:
             raise refused[0]
         return rows
+
+    def _recover_from(self, error: BaseException) -> None:
+        """Anything but a refusal, Ctrl-C for example, may have left the index half updated."""
+        if self._index is not None and not isinstance(error, PubSubError):
+            self._index.discard()
 
     def _is_sample_due(self) -> bool:
         if self._calls_to_skip:

@@ -1,7 +1,8 @@
 """When an engine rebuilds its index: a pure rule over counts and measured times.
 
 A build runs in the caller's thread, so it has to pay for itself. It is due after many changes, or once a
-stale index has wasted more time than a build takes.
+stale index has wasted more time than a build takes. What the first sample of events would gain is unknown,
+and often nothing, so that build waits until matching has taken as long as a build.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class RebuildPolicy:
 
     def asks_for_build(self, version: int, sampled: int) -> bool:
         """Return whether to build now."""
-        if self._sampled < INFORMED_EVENTS <= sampled:
+        if self._sampled < INFORMED_EVENTS <= sampled and self._matched_s >= self._build_s:
             return True
         if version != self._version:
             return (

@@ -22,7 +22,7 @@ from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.messages import Op
-from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy
 from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
@@ -40,6 +40,7 @@ class SubscriptionTable:
     Attributes
     ----------
     registry : Registry
+        Replaced after an interrupted change.
     reader : CatalogueReader
         Replaced by compaction, which renumbers the rows.
     ids : object[at least rows]
@@ -58,16 +59,23 @@ class SubscriptionTable:
         self.sources = Sources()
         self._row_count = 0
 
-    def change(self, stage: Callable[[Any], tuple[Change, Answer]], item: Any) -> Answer:
+    def change(self, stage: Callable[[Registry, Any], tuple[Change, Answer]], item: Any) -> Answer:
         """Apply one change, given the registry's method that stages it; raises `CallerError`."""
         self._compact_if_due()
+        registry = self.registry
+        counts, version = registry.catalogue.counts(), registry.version
+        changes: list[Change] = []
         try:
-            change, answer = stage(item)
-            self._apply([change])
+            change, answer = stage(registry, item)
+            changes.append(change)
+            self._apply(changes)
         except BaseException as error:
-            self.registry.rollback()
+            if changes or not isinstance(error, PubSubError):
+                self._recover(counts, version, changes)
+                raise
+            registry.rollback()
             self._set_remedy(error)
-            if not (self._is_pool_full(error) and self.registry.dead_count):
+            if not (self._is_pool_full(error) and registry.dead_count):
                 raise
             self.compact()
             return self.change(stage, item)
@@ -77,6 +85,7 @@ class SubscriptionTable:
     def change_many(self, op: Op, items: Sequence[Any]) -> list[Answer | PubSubError]:
         """Apply changes of one kind in order; a refused one has its error in its place."""
         self._compact_if_due()
+        counts, version = self.registry.catalogue.counts(), self.registry.version
         changes: list[Change] = []
         results: list[Answer | PubSubError] = []
         try:
@@ -91,13 +100,13 @@ class SubscriptionTable:
                 else:
                     self._set_remedy(staged)
                     results.append(staged)
+            self._apply(changes)
         except BaseException:
-            self.registry.rollback()
+            self._recover(counts, version, changes)
             raise
-        self._apply(changes)
         if len(results) < len(items):  # the rest goes one by one, with compaction where it helps
             self.registry.rollback()
-            stage = self.registry.stage_subscribe if op is Op.SUBSCRIBE else self.registry.stage_update
+            stage = Registry.stage_subscribe if op is Op.SUBSCRIBE else Registry.stage_update
             for item in items[len(results) :]:
                 try:
                     results.append(self.change(stage, item))
@@ -106,7 +115,7 @@ class SubscriptionTable:
         return results
 
     def restore(self, changes: list[Change]) -> None:
-        """Add saved subscriptions with their handles; raises `StartError`."""
+        """Apply changes that already have their versions and handles; raises `StartError`."""
         self.registry.replay(lambda: changes)
         self._record(changes)
 
@@ -157,14 +166,33 @@ class SubscriptionTable:
             error.remedy = f"Unsubscribe some, or create the Engine with a larger {setting}."
 
     def _apply(self, changes: list[Change]) -> None:
-        first_row = self._row_count
-        try:
-            self.registry.apply(len(changes))
-            self._record(changes)
-        except BaseException:  # rows without an id would shift the ids of all later rows
-            self._row_count, stop = len(self.sources), self.registry.catalogue.counts().rows
-            self._record(changes[self._row_count - first_row : stop - first_row])
-            raise
+        self.registry.apply(len(changes))
+        self._record(changes)
+
+    @interrupt_deferred()
+    def _recover(self, counts: CatalogueCounts, version: int, changes: list[Change]) -> None:
+        """Rebuild the table as it was at `version`, then repeat the `changes` that were interrupted.
+
+        Rows are append-only and removals carry their version, so that state is intact wherever the exception
+        came. Deferring Ctrl-C instead would add two system calls to every change.
+        """
+        old, rows = self.registry, live_rows(self.reader.columns, counts.rows, version)
+        ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
+        store = CatalogueStore.private(rows_for(self.live_max))
+        copied, _ = copy_live_rows(self.reader.columns, counts, version, store)
+        reader = CatalogueReader.of(CatalogueWriter(store))
+        attributes = {reader.attribute_name(number): number for number in range(copied.attributes)}
+        catalogue = CatalogueWriter(store, copied, attributes)
+        catalogue.know_predicates(map(reader.predicate, range(copied.predicates)))
+        catalogue.know_owners(map(reader.owner_name, range(copied.owners)))
+        registry = Registry(catalogue, self.schema, old.limits)
+        # An engine never reads the versions of rows, and consecutive ones take no memory.
+        registry.adopt_rows(ids.tolist(), old.all_metadata(), np.arange(1, len(rows) + 1))
+        registry.start_at(version, old.next_handle)
+        self.registry, self.reader = registry, CatalogueReader.of(catalogue)
+        self.ids, self.sources, self._row_count = ids, sources, len(rows)
+        for change in changes:  # one by one, because a replay skips superseded changes
+            self.restore([change])
 
     def _record(self, changes: list[Change]) -> None:
         row = self._row_count

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+import numpy as np
 import orjson
 import pytest
 
+import pubsub_cluster
 from pubsub_cluster import Engine, Subscription, attr
 from pubsub_cluster.language import errors
 from pubsub_cluster.language.limits import Limits
@@ -145,3 +148,53 @@ def test_explain_names_what_is_missed() -> None:
     assert engine.explain("s", {"a": 1, "b": 6, "c": 2}).matches
     with pytest.raises(errors.UnknownIdError):
         engine.explain("t", {})
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        {"attr": "k", "op": "<", "value": float("inf")},
+        MappingProxyType({"attr": "k", "op": ">", "value": float("-inf")}),
+        {"attr": np.str_("k"), "op": "=", "value": 1},
+        np.str_("k = 1"),
+    ],
+)
+def test_whatever_is_accepted_can_be_matched_and_saved(expression: Any, tmp_path: Path) -> None:
+    engine = Engine()
+    engine.subscribe(expression, id=np.str_("new"), owner=np.str_("ops"))
+    engine.subscribe("k = 2", id="updated")
+    made = engine.update(np.str_("updated"), expression)
+    assert made.id == made["id"] == "updated"
+    engine.save(tmp_path / "rules")
+    assert engine.match({"k": 1}) == Engine.load(tmp_path / "rules").match({"k": 1}) == ["new", "updated"]
+
+
+def test_at_does_not_move_the_system_clock() -> None:
+    engine = Engine()
+    engine.subscribe("a = 1", id="past", valid_until=20)
+    engine.subscribe("a = 1", id="now", valid_from=20, valid_until=2**60)
+    found = [engine.publish([{"a": 1}], at=at, ids=True).ids for at in (2**61, None, np.int64(5), None)]
+    assert found == [[], ["now"], ["past"], ["now"]]
+
+
+@pytest.mark.parametrize("at", [1.5, 2**70, True, "5"])
+def test_at_is_validated(at: Any) -> None:
+    for injected in (False, True):
+        with pytest.raises(errors.CallerError, match="64-bit integer"):
+            Engine(injected_clock=injected).publish([{}], at=at)
+
+
+def test_the_generation_can_be_assigned() -> None:
+    engine = Engine()
+    engine.generation = 7
+    assert engine.rebuild() == engine.generation == engine.publish([{}]).generation == 8
+
+
+def test_limits_and_errors_are_exported() -> None:
+    kinds = [
+        kind
+        for kind in vars(errors).values()
+        if isinstance(kind, type) and issubclass(kind, errors.PubSubError)
+    ]
+    for kind in (Limits, *kinds):
+        assert getattr(pubsub_cluster, kind.__name__) is kind and kind.__name__ in pubsub_cluster.__all__

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
 
 from pubsub_cluster import Engine, PubSubError
-from pubsub_cluster.embedded import index, policy, table
+from pubsub_cluster.embedded import index, interpreter, policy, table
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -84,7 +86,10 @@ def test_a_few_large_dead_rows_do_not_fill_the_catalogue(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("sampling", [True, False])
-def test_the_index_is_built_by_the_next_match(sampling: bool) -> None:
+def test_the_index_is_built_by_the_next_match(sampling: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    built = policy.RebuildPolicy.built
+    monkeypatch.setattr(policy, "BUILD_S_MIN", 0.0)  # builds cost nothing
+    monkeypatch.setattr(policy.RebuildPolicy, "built", lambda *arguments: built(*arguments[:-1], 0.0))
     engine = Engine(sampling=sampling)
     for generation in (1, 2):
         engine.subscribe_many({"expr": f"a = {n}"} for n in range(1_100))
@@ -93,9 +98,11 @@ def test_the_index_is_built_by_the_next_match(sampling: bool) -> None:
     for number in range(1_100):
         assert len(engine.match({"a": number})) == 2
     assert engine.generation == 2 + sampling
+    monkeypatch.setattr(policy, "BUILD_S_MIN", 1e3)
+    generation = engine.rebuild()
     engine.subscribe("a = 7")
     assert len(engine.match({"a": 7})) == 3
-    assert engine.generation == 2 + sampling
+    assert engine.generation == generation
 
 
 def test_a_failed_build_costs_only_speed(caplog: pytest.LogCaptureFixture) -> None:
@@ -174,3 +181,31 @@ def test_a_build_has_to_pay(version: int, total_s: float, delta_s: float, calls:
 def test_slower_events_alone_lead_to_ever_rarer_builds() -> None:
     rule = policy.RebuildPolicy()
     assert [calls_until_build(rule, 1, 0.115, 0) for _ in range(3)] == pytest.approx([80, 320, 1_280], abs=10)
+
+
+def test_the_first_sample_waits_until_matching_has_cost_a_build() -> None:
+    rule = policy.RebuildPolicy()
+    rule.built(1, 1, 100_000, 1.0)
+    due = []
+    for _ in range(120):
+        due.append(rule.asks_for_build(1, 2_000))
+        rule.measured(1_000, 0.01, 0)
+    assert 100 <= due.index(True) <= 100 + policy.WINDOW_CALLS
+
+
+@pytest.mark.usefixtures("interpreted")
+def test_a_large_event_goes_to_the_index() -> None:
+    engine = Engine()
+    engine.subscribe("a = b", id="s")
+    for size, generation in ((10, 0), (3_000, 1)):
+        assert engine.match({"a": list(range(size)), "b": list(range(0, -size, -1))}) == ["s"]
+        assert engine.generation == generation
+
+
+@pytest.mark.usefixtures("interpreted")
+def test_the_interpreter_gives_up_within_an_event(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(interpreter, "time", SimpleNamespace(thread_time=itertools.count().__next__))
+    monkeypatch.setattr(interpreter, "CALL_S_MAX", 5)
+    engine = Engine()
+    engine.subscribe_many([{"expr": "a = 99"}] * 20)
+    assert len(engine.match({"a": list(range(100))})) == 20 and engine.generation == 1

@@ -2,28 +2,52 @@
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
-from collections.abc import Mapping, Sequence
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.batch import Buffer, RawBatch, decode_payload, decode_some
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.protocol.batch import Buffer, RawBatch, decode_some
+from pubsub_cluster.protocol.batch.decode_rows import decode_event, transpose_events
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.statistics.selectivity import BATCHES_HELD_MAX, SAMPLE_EVENTS_MAX, EventSample
 
 PENDING_SIZE_BYTES_MAX = 8 << 20
 """Bounds the memory of undecoded events, and the time that a build spends decoding them."""
 EVENTS_PER_BATCH = SAMPLE_EVENTS_MAX // BATCHES_HELD_MAX
+OTHER_TEXTS = "\0"
+"""The name under which the texts of all unnamed attributes are pooled, for ANY ATTRIBUTE."""
 
 
-class _Pending(NamedTuple):
+class _Piece(NamedTuple):
     format: str
     events: list[bytes] | RawBatch
     event_count: int
     size_bytes: int
+
+
+class _Recent:
+    """The newest pieces, bounded by events and by bytes."""
+
+    def __init__(self) -> None:
+        self.pieces: deque[_Piece] = deque()
+        self.event_count = self._size_bytes = 0
+
+    def append(self, piece: _Piece) -> None:
+        self.event_count += piece.event_count
+        self._size_bytes += piece.size_bytes
+        while self.pieces and (
+            self.event_count > SAMPLE_EVENTS_MAX or self._size_bytes > PENDING_SIZE_BYTES_MAX
+        ):
+            oldest = self.pieces.popleft()
+            self.event_count -= oldest.event_count
+            self._size_bytes -= oldest.size_bytes
+        self.pieces.append(piece)
 
 
 class PayloadSample:
@@ -42,13 +66,14 @@ class PayloadSample:
         self.taken_count = 0
         self._limits = limits
         self._decoded = EventSample()
-        self._pending: deque[_Pending] = deque()
-        self._pending_count = self._pending_bytes = 0
+        self._names: set[str] | None = None  # the attributes in `_decoded`
+        self._pending = _Recent()
+        self._recent = _Recent()  # decoded or not, in case a later subscription names another attribute
 
     @property
     def event_count(self) -> int:
         """Events held. An invalid event counts until it is decoded."""
-        return min(self._decoded.event_count + self._pending_count, SAMPLE_EVENTS_MAX)
+        return min(self._decoded.event_count + self._pending.event_count, SAMPLE_EVENTS_MAX)
 
     def add(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> int:
         """Copy evenly spaced events of a checked payload; return how many."""
@@ -60,45 +85,57 @@ class PayloadSample:
         if header["format"] == "columns":  # picking from columns is most of the work of decoding them
             names = {column["name"] for column in header["columns"]}
             raw = decode_some(header, buffers, picked.tolist(), names, self.schema, self._limits)
-            self._keep(_Pending("columns", raw, count, sum(map(len, buffers)) * count // total))
+            self._keep(_Piece("columns", raw, count, sum(map(len, buffers)) * count // total))
         else:
             offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
             bounds = zip(offsets[picked].tolist(), offsets[picked + 1].tolist(), strict=True)
             documents = [data[start:stop].tobytes() for start, stop in bounds]
-            self._keep(_Pending(header["format"], documents, count, sum(map(len, documents))))
+            self._keep(_Piece(header["format"], documents, count, sum(map(len, documents))))
         return count
 
     def add_document(self, format: str, document: bytes) -> None:
         """Keep one ``json`` or ``msgpack`` event."""
-        self._keep(_Pending(format, [document], 1, len(document)))
+        self._keep(_Piece(format, [document], 1, len(document)))
 
-    def decoded(self) -> EventSample:
-        """Decode the events taken since the last call; return the whole sample."""
-        documents: dict[str, list[bytes]] = defaultdict(list)
-        while self._pending:
-            format, events, _, _ = self._pop()
-            if isinstance(events, RawBatch):
-                self._decoded.add_all(events)
+    def decoded(self, catalogue: CatalogueReader, counts: CatalogueCounts) -> EventSample:
+        """Return the sample with the attributes that a catalogue names.
+
+        Each attribute costs several arrays, and events that use ids as keys have very many.
+        """
+        names = set(map(catalogue.attribute_name, range(counts.attributes)))
+        if catalogue.columns.predicate_attribute[: counts.predicates].min(initial=0) < 0:
+            names.add(OTHER_TEXTS)
+        known, self._names = self._names, None  # an interrupted call is repeated from the start
+        pieces, self._pending = self._pending.pieces, _Recent()
+        if known is None or not names <= known:
+            pieces, self._decoded = self._recent.pieces, EventSample()
+        events: list[dict[str, Any]] = []
+        for piece in pieces:
+            if isinstance(piece.events, RawBatch):
+                self._decoded.add_all(piece.events)
             else:
-                documents[format] += events
-        for format, alike in documents.items():
-            for start in range(0, len(alike), EVENTS_PER_BATCH):
-                header, buffers, _ = payload_from_documents(format, alike[start : start + EVENTS_PER_BATCH])
-                self._decoded.add_all(decode_payload(header, buffers, self.schema, self._limits))
+                events += self._projected(piece.format, piece.events, names)
+        reader = event_reader(EMPTY_SCHEMA, self._limits)  # the values are canonical already
+        for start in range(0, len(events), EVENTS_PER_BATCH):
+            self._decoded.add_all(transpose_events(events[start : start + EVENTS_PER_BATCH], reader))
+        self._names = names
         return self._decoded
 
-    def _keep(self, piece: _Pending) -> None:
-        self.taken_count += piece.event_count
-        self._pending_count += piece.event_count
-        self._pending_bytes += piece.size_bytes
-        while self._pending and (
-            self._pending_count > SAMPLE_EVENTS_MAX or self._pending_bytes > PENDING_SIZE_BYTES_MAX
-        ):
-            self._pop()
-        self._pending.append(piece)
+    def _projected(self, format: str, documents: list[bytes], names: set[str]) -> Iterator[dict[str, Any]]:
+        """Yield the values of these attributes, for each valid event."""
+        reader = event_reader(self.schema, self._limits)
+        for document in documents:
+            try:
+                flat = reader.flatten(decode_event(document, format))
+            except EventError:
+                continue
+            event = {name: values for name, values in flat.items() if name in names}
+            if OTHER_TEXTS in names:
+                others = (value for name in flat if name not in names for value in flat[name])
+                event[OTHER_TEXTS] = event.get(OTHER_TEXTS, ()) + tuple(v for v in others if type(v) is str)
+            yield event
 
-    def _pop(self) -> _Pending:
-        piece = self._pending.popleft()
-        self._pending_count -= piece.event_count
-        self._pending_bytes -= piece.size_bytes
-        return piece
+    def _keep(self, piece: _Piece) -> None:
+        self.taken_count += piece.event_count
+        self._pending.append(piece)
+        self._recent.append(piece)

@@ -56,16 +56,17 @@ class NameTable:
 
     def want(self, names: Sequence[str], flags: int | None = None) -> None:
         """Make the scanner emit these attributes, or give them other `flags`; known ones keep theirs."""
-        new = [name for name in names if name not in self._flags]
-        self._flags.update(dict.fromkeys(new, WANTED | self._default_flags if flags is None else flags))
+        flags = WANTED | self._default_flags if flags is None else flags
+        new = {name: flags for name in names if name not in self._flags}
         self._write_flags(new)
+        self._flags.update(new)  # last, so that a call that failed can be repeated
 
     def numbers_of(self, names: Sequence[str]) -> I4:
         """Return the numbers of names, adding those that are new."""
         offsets, data = encode_texts(names)
         while True:
             numbers = np.full(len(names), kernels.ROOT, np.int32)
-            self._insert(numbers, data, offsets)
+            _insert(self.trie, numbers, data, offsets)
             if kernels.TRIE_FULL not in numbers:
                 return numbers
             self.grow()
@@ -92,31 +93,32 @@ class NameTable:
         """Double the capacity; numbers stay the same."""
         old = self.trie
         nodes, used = old.node[: self.count], old.state[kernels.HEAP_USED]
-        self._allocate(2 * len(old.node), 2 * len(old.heap))
+        new = empty_trie(2 * len(old.node), 2 * len(old.heap), self._default_flags)
         offsets = np.append(nodes[:, kernels.START], used)
-        self._insert(nodes[:, kernels.PARENT].astype(np.int32), old.heap[:used].tobytes(), offsets)
-        self.trie.node[: len(nodes), kernels.FLAGS] = nodes[:, kernels.FLAGS]
+        _insert(new, nodes[:, kernels.PARENT].astype(np.int32), old.heap[:used].tobytes(), offsets)
+        new.node[: len(nodes), kernels.FLAGS] = nodes[:, kernels.FLAGS]
+        self._use(new)
 
     def _reset(self) -> None:
-        self._allocate(_NODES_MIN, _HEAP_BYTES_MIN)
+        self._use(empty_trie(_NODES_MIN, _HEAP_BYTES_MIN, self._default_flags))
         self._names: dict[int, str] = {}
         self._wanted_nodes = 0
-        self._write_flags(list(self._flags))
+        self._write_flags(self._flags)
 
-    def _allocate(self, node_count: int, heap_size: int) -> None:
-        self.trie = empty_trie(node_count, heap_size, self._default_flags)
-        self._state = self.trie.state.data  # reads faster than the array
+    def _use(self, trie: kernels.Trie) -> None:
+        self.trie, self._state = trie, trie.state.data  # a memoryview reads faster than the array
 
-    def _write_flags(self, names: list[str]) -> None:
+    def _write_flags(self, flags: dict[str, int]) -> None:
         before = self.count
-        numbers = self.numbers_of(names)
-        self.trie.node[numbers, kernels.FLAGS] = [self._flags[name] for name in names]
+        numbers = self.numbers_of(list(flags))
+        self.trie.node[numbers, kernels.FLAGS] = list(flags.values())
         self._wanted_nodes += self.count - before
 
-    def _insert(self, nodes: I4, paths: bytes, offsets: I8) -> None:
-        if len(nodes):
-            padded = np.frombuffer(bytearray(paths + bytes(PADDING_BYTES)), np.uint8)
-            kernels.follow_paths(self.trie, padded, offsets, True, nodes)
+
+def _insert(trie: kernels.Trie, nodes: I4, paths: bytes, offsets: I8) -> None:
+    if len(nodes):
+        padded = np.frombuffer(bytearray(paths + bytes(PADDING_BYTES)), np.uint8)
+        kernels.follow_paths(trie, padded, offsets, True, nodes)
 
 
 def empty_trie(node_count: int, heap_size: int, default_flags: int = 0) -> kernels.Trie:
