@@ -28,7 +28,7 @@ import numpy as np
 
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.client import Client, Notification
-from pubsub_cluster.client.transport.multicast_reader import WAYS
+from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES
 from pubsub_cluster.cluster import Cluster
 
 RECEIVERS, EVENTS, ROUNDS = 1_000, 60, 3
@@ -233,9 +233,9 @@ class Bench:
 def measure(receivers_count: int, processes: int, events: int, rounds: int) -> list[Figure]:
     """Return the figures."""
     owners = [f"receiver {idx}" for idx in range(receivers_count + VICTIM_OWNERS)]
-    times: dict[str, list[float]] = {way: [] for way in WAYS}
+    times: dict[str, list[float]] = {way: [] for way in DELIVERY_MODES}
     pairs: list[tuple[list[float], list[float]]] = []
-    costs: dict[str, list[float]] = {way: [] for way in (*WAYS, NOBODY)}
+    costs: dict[str, list[float]] = {way: [] for way in (*DELIVERY_MODES, NOBODY)}
     with Cluster() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
         client.subscribe_many([{"expr": "price > 0", "id": owner, "owner": owner} for owner in owners])
         places = [slice(idx, receivers_count, processes) for idx in range(processes)]
@@ -245,7 +245,7 @@ def measure(receivers_count: int, processes: int, events: int, rounds: int) -> l
         with receivers(parts) as started:
             bench = Bench(client, parts, started)
             for _ in range(rounds):
-                for way in (*WAYS, NOBODY):
+                for way in (*DELIVERY_MODES, NOBODY):
                     found = bench.round(way, events)
                     costs[way].append(found.cpu_ms)
                     if way != NOBODY:
@@ -271,8 +271,8 @@ def figures_of(
         found.append(Figure(what, value, unit, target, spread, None, "FAN-OUT", receivers_count))
 
     base_ms = float(np.median(costs[NOBODY]))
-    sent_ms = {way: float(np.median(costs[way])) - base_ms for way in WAYS}
-    for way in WAYS:
+    sent_ms = {way: float(np.median(costs[way])) - base_ms for way in DELIVERY_MODES}
+    for way in DELIVERY_MODES:
         target = f"<= {LATENCY_TARGET_MS:g}" if way == RING else ""
         add(
             f"one event to the last receiver, {SHOWN.get(way, way)}, median",
@@ -293,7 +293,7 @@ def figures_of(
             spread=spread,
         )
     add("coordinator's CPU of an event, nobody listens", base_ms, "ms")
-    for way in (way for way in WAYS if way != UNICAST):
+    for way in (way for way in DELIVERY_MODES if way != UNICAST):
         target = f"<= {CPU_SHARE_TARGET:g}" if way == RING else ""
         whole = float(np.median(costs[way]) / np.median(costs[UNICAST]))
         add(f"coordinator's CPU, {SHOWN.get(way, way)} by unicast, matching included", whole, "ratio", target)

@@ -26,7 +26,7 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import Payload, payload_from_columns, payload_from_json
-from pubsub_cluster.protocol.messages import RETAINED_TOLD
+from pubsub_cluster.protocol.messages import RETAINED_DEFAULT
 from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, told_as_json
 
 EVENTS = 100_000
@@ -86,7 +86,7 @@ def _check(rules: Rules, events: Events, answers: list[tuple[int, list[int]]]) -
         for row in matching(rules, values):
             expected[row].append(event)
     for row, (answer, matched) in enumerate(zip(answers, expected, strict=True)):
-        if answer != (len(matched), matched[-RETAINED_TOLD:]):
+        if answer != (len(matched), matched[-RETAINED_DEFAULT:]):
             raise WrongAnswer(f"subscription {row} matched other retained events than brute force finds")
 
 
@@ -100,7 +100,7 @@ def measure(name: str) -> Iterator[Figure]:
     times, answers, found = [], [], 0
     for form in wanted:
         begin = time.perf_counter()
-        count, told = store.matching(form, 1, 1, RETAINED_TOLD)
+        count, told = store.matching(form, 1, 1, RETAINED_DEFAULT)
         told_as_json(told)
         times.append(1_000 * (time.perf_counter() - begin))
         found += count
@@ -132,14 +132,14 @@ def live(name: str) -> Iterator[Figure]:
         while client.status()["retained"]["events"] < EVENTS:
             time.sleep(0.05)
         names = [domain.name for domain in workload.events(1).domains]
-        times: dict[int, list[float]] = {0: [], RETAINED_TOLD: []}
+        times: dict[int, list[float]] = {0: [], RETAINED_DEFAULT: []}
         for number in range(2 * LIVE_SUBSCRIPTIONS):
-            told_max = (0, RETAINED_TOLD)[number % 2]
+            told_max = (0, RETAINED_DEFAULT)[number % 2]
             parts = [f"{names[(number + step) % len(names)]} = {number % (step + 5)}" for step in range(3)]
             begin = time.perf_counter()
             client.subscribe(" AND ".join(parts), retained=told_max)
             times[told_max].append(1_000 * (time.perf_counter() - begin))
-    for told_max, what in ((0, "without"), (RETAINED_TOLD, "with")):
+    for told_max, what in ((0, "without"), (RETAINED_DEFAULT, "with")):
         value = float(np.median(times[told_max]))
         figure = f"durable subscription in a cluster, {what} 100,000 retained events, median"
         yield Figure(figure, value, "ms", "", "", 1, name, SUBSCRIPTIONS)

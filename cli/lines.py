@@ -46,10 +46,10 @@ def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
 
 def size_bytes_of(file: BinaryIO) -> int | None:
     """Return how many bytes of lines a file has; None where that is not known before they are read."""
-    from pubsub_cluster.readers.log_files import is_packed
+    from pubsub_cluster.readers.log_files import is_gzip
 
     found = _status(file)
-    if found is None or not stat.S_ISREG(found.st_mode) or is_packed(head_of(file)):
+    if found is None or not stat.S_ISREG(found.st_mode) or is_gzip(head_of(file)):
         return None
     return found.st_size
 

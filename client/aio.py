@@ -94,7 +94,7 @@ class AsyncSession(Session):
             for waiter in self._waiters:
                 if not waiter.done():
                     waiter.set_exception(error)
-        self._tell()
+        self._run_callbacks()
         for waiter, done in self._waiters.items():
             if done():
                 _set(waiter)
@@ -109,9 +109,9 @@ class AsyncSession(Session):
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at_s = at_s
-        self._timer = self._loop.call_later(max(at_s - time.monotonic(), 0.0), self._time_has_come)
+        self._timer = self._loop.call_later(max(at_s - time.monotonic(), 0.0), self._on_timer)
 
-    def _time_has_come(self) -> None:
+    def _on_timer(self) -> None:
         self._timer, self._timer_at_s = None, math.inf
         self._take_turn()
 
@@ -121,15 +121,15 @@ class AsyncSession(Session):
             self._turn_is_due = True
             loop.call_soon(self._take_turn)
 
-    def _tell(self) -> None:
+    def _run_callbacks(self) -> None:
         """Tell of finished requests; what is raised then is the event loop's to handle."""
         while self.connection.finished:
             request = self.connection.finished.popleft()
-            told, request.on_finish = request.on_finish, None
-            self._told_count += 1
-            if told is not None:
+            callback, request.on_finish = request.on_finish, None
+            self._callback_count += 1
+            if callback is not None:
                 try:
-                    told()
+                    callback()
                 except Exception as error:
                     context = {"message": "a function that was told of an answer", "exception": error}
                     asyncio.get_running_loop().call_exception_handler(context)

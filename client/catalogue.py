@@ -15,12 +15,12 @@ import orjson
 from pubsub_cluster.client.changes import (
     ITEMS_PER_REQUEST,
     Subscription,
-    as_unsure,
     encode_item,
     encode_items,
     parts_of,
     results_of,
     subscription_from,
+    with_restart_remedy,
 )
 from pubsub_cluster.client.pipelining import Sender, ask_in_order
 from pubsub_cluster.client.session import Session
@@ -35,7 +35,7 @@ from pubsub_cluster.language.errors import (
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
-    RETAINED_TOLD,
+    RETAINED_DEFAULT,
     SUBSCRIBE_ITEM_FIELDS,
     UPDATE_ITEM_FIELDS,
     Fields,
@@ -192,7 +192,7 @@ class CatalogueCalls:
         self, items: Iterable[Mapping[str, Any]], retained: int
     ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
         """Make subscriptions; yield what became of the next items as soon as that is known, in order."""
-        more = {} if retained == RETAINED_TOLD else {"retained": retained}
+        more = {} if retained == RETAINED_DEFAULT else {"retained": retained}
         named = map(self.named, items)
         async with aclosing(self._change(Op.SUBSCRIBE, named, SUBSCRIBE_ITEM_FIELDS, more)) as found:
             async for results in found:
@@ -240,9 +240,9 @@ class CatalogueCalls:
             async for places, request in found:
                 for result in results_of(await self._session.wait(request), len(places)):
                     error = result if isinstance(result, PubSubError) else None
-                    unsure = isinstance(error, UnknownIdError) and request.crossed_lives
+                    unsure = isinstance(error, UnknownIdError) and request.crossed_restart
                     results.append(
-                        as_unsure(error) if unsure and isinstance(error, UnknownIdError) else error
+                        with_restart_remedy(error) if unsure and isinstance(error, UnknownIdError) else error
                     )
         return results
 
@@ -297,11 +297,11 @@ class CatalogueCalls:
         self, result: PubSubError, item: Mapping[str, Any], request: Request
     ) -> dict[str, Any] | PubSubError:
         """Resolve the one ambiguity of sending again: a restart between a change and its acknowledgement."""
-        if not (request.crossed_lives and isinstance(result, DuplicateIdError)):
+        if not (request.crossed_restart and isinstance(result, DuplicateIdError)):
             return result
         if str(item["id"]).startswith(f"s-{self._session.client_id}-"):
             # Nobody else makes such an id: the first send was carried out. Update tells its handle.
             echo = {"id": item["id"], "expr": item["expr"]}
             settled = [part async for part in self._change(Op.UPDATE, [echo], UPDATE_ITEM_FIELDS)]
             return settled[0][0]
-        return as_unsure(result)
+        return with_restart_remedy(result)

@@ -224,7 +224,7 @@ def _retained(told: dict[str, Any]) -> Retained:
     return Retained(told["count"], told["events"])
 
 
-def as_unsure(error: CallerError) -> CallerError:
+def with_restart_remedy(error: CallerError) -> CallerError:
     """Return the error of a change that was sent again after a restart, saying so."""
     error.remedy = (
         "The cluster was restarted while this change was on its way and the change was sent again: "

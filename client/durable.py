@@ -13,7 +13,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any
 
-from pubsub_cluster.client.listener import AsyncListener, Hearing, Listener
+from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 
@@ -21,7 +21,7 @@ KEYS_MAX = 65_536
 """Notifications whose keys are remembered, to recognise those that are published again."""
 
 
-class Receipts:
+class AckTracker:
     """What of a durable receiver's notifications has come, was dealt with, and is acknowledged; pure.
 
     Parameters
@@ -42,7 +42,7 @@ class Receipts:
         self.number: int | None = None
         self.repeated_count = 0
         self._next = 1  # the sequence that comes next
-        self._said = 0  # acknowledged to the cluster
+        self._acknowledged = 0  # acknowledged to the cluster
         self._open: deque[int] = deque()  # given out, and not dealt with
         self._lost = 0
         self._keys: OrderedDict[tuple[str, str, int], None] = OrderedDict()
@@ -54,7 +54,7 @@ class Receipts:
             self._next = sequence
             self._open.clear()
         self._next = max(self._next, sequence)
-        self._said = sequence - 1
+        self._acknowledged = sequence - 1
 
     def hear(self, notification: Notification) -> Notification | None:
         """Take one that has arrived; return it, with what was lost before it, unless it came before.
@@ -80,7 +80,7 @@ class Receipts:
         lost, self._lost = self._lost, 0
         return notification._replace(dropped=lost) if lost else notification
 
-    def dealt_with(self, sequence: int) -> None:
+    def mark_processed(self, sequence: int) -> None:
         """Everything up to a sequence has been dealt with."""
         while self._open and self._open[0] <= sequence:
             self._open.popleft()
@@ -88,13 +88,13 @@ class Receipts:
     def due(self, at_rest: bool) -> int | None:
         """Return the sequence to acknowledge now, if any; it counts as acknowledged then."""
         done = (self._open[0] if self._open else self._next) - 1
-        if done - self._said >= (1 if at_rest else self._step):
-            self._said = done
+        if done - self._acknowledged >= (1 if at_rest else self._step):
+            self._acknowledged = done
             return done
         return None
 
 
-class DurableHearing(Hearing):
+class BaseDurableListener(BaseListener):
     """What is kept for a durable receiver, in order, and as far as nobody has taken it.
 
     Parameters
@@ -107,7 +107,7 @@ class DurableHearing(Hearing):
     say : callable
         ``say(number, sequence)`` acknowledges to the cluster.
     *rest
-        As for `Hearing`.
+        As for `BaseListener`.
     """
 
     def __init__(
@@ -116,9 +116,9 @@ class DurableHearing(Hearing):
         super().__init__(*rest)
         self.durable = name
         self.window = window
-        self.receipts = Receipts(window)
+        self.receipts = AckTracker(window)
         self._by_hand = by_hand
-        self._say = say
+        self._send_ack = say
         self._taken: Notification | None = None
         self._error: PubSubError | None = None
 
@@ -134,9 +134,9 @@ class DurableHearing(Hearing):
         """
         notification = notification or self._taken
         if notification is not None:
-            self.receipts.dealt_with(notification.sequence)
+            self.receipts.mark_processed(notification.sequence)
             self._taken = None
-            self._say_what_is_due(at_rest=False)
+            self._flush_acks(at_rest=False)
 
     def begin(self, source: Any, sequence: int) -> None:
         """The cluster tells from a sequence on; the last part of `source` is the receiver's number."""
@@ -145,7 +145,7 @@ class DurableHearing(Hearing):
             self._queue.clear()
             self._taken = None
         self.receipts.begin(number, sequence)
-        self._say_what_is_due(at_rest=True)  # an acknowledgement was lost with a life
+        self._flush_acks(at_rest=True)  # an acknowledgement was lost with a life
 
     def hear(self, notification: Notification, now_s: float) -> None:
         """Take a notification that has arrived; the window bounds how many."""
@@ -153,7 +153,7 @@ class DurableHearing(Hearing):
         if new is not None:
             self._queue.put(new)
         elif not self._queue:
-            self._say_what_is_due(at_rest=True)
+            self._flush_acks(at_rest=True)
 
     def tell(self) -> None:
         """Call `on_notification` with the first that is queued; one that it raises at comes again."""
@@ -167,7 +167,7 @@ class DurableHearing(Hearing):
         if not self._by_hand:
             self.acknowledge(notification)
         if not self._queue:
-            self._say_what_is_due(at_rest=True)
+            self._flush_acks(at_rest=True)
 
     def ended_by_cluster(self, why: str) -> None:
         """The cluster tells this connection no longer."""
@@ -187,7 +187,7 @@ class DurableHearing(Hearing):
         if self._taken is not None and not self._by_hand:
             self.acknowledge()
         if not self._queue:
-            self._say_what_is_due(at_rest=True)
+            self._flush_acks(at_rest=True)
         self._taken = await super()._next()
         if self._taken is None and self._error is not None:
             raise self._error
@@ -197,17 +197,17 @@ class DurableHearing(Hearing):
         if not self.closed:
             if self._taken is not None and not self._by_hand:
                 self.acknowledge()
-            self._say_what_is_due(at_rest=True)
+            self._flush_acks(at_rest=True)
             self._queue.clear()
         await super()._end()
 
-    def _say_what_is_due(self, at_rest: bool) -> None:
+    def _flush_acks(self, at_rest: bool) -> None:
         sequence = None if self.closed else self.receipts.due(at_rest)
         if sequence is not None and self.receipts.number is not None:
-            self._say(self.receipts.number, sequence)
+            self._send_ack(self.receipts.number, sequence)
 
 
-class DurableListener(DurableHearing, Listener):
+class DurableListener(BaseDurableListener, Listener):
     """Iterator over what is kept for a durable receiver; made by `Client.listen` with a name.
 
     A notification is acknowledged when the next one is asked for, and the last one when the iterator is
@@ -225,7 +225,7 @@ class DurableListener(DurableHearing, Listener):
         self.close()
 
 
-class AsyncDurableListener(DurableHearing, AsyncListener):
+class AsyncDurableListener(BaseDurableListener, AsyncListener):
     """What `DurableListener` is, for ``async for``; made by `AsyncClient.listen` with a name."""
 
     async def __aexit__(

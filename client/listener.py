@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.client.transport.heartbeat import Watch
-from pubsub_cluster.client.transport.ordering import Ordering
+from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
+from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.protocol.messages import UNMATCHED
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class NotificationQueue(deque[Notification]):
         self.append(notification)
 
 
-class Hearing:
+class BaseListener:
     """What an owner is told, in order, and as far as nobody has taken it.
 
     Parameters
@@ -50,7 +50,7 @@ class Hearing:
     owner : str
     timeout_s : float or None
         Longest wait for a notification; None: for ever.
-    watch : Watch
+    watch : HeartbeatMonitor
     wait : callable
         ``await wait(self)`` returns when there is a notification, or the time is up.
     on_close : callable
@@ -71,9 +71,9 @@ class Hearing:
         self,
         owner: str,
         timeout_s: float | None,
-        watch: Watch,
-        wait: Callable[[Hearing], Coroutine[Any, Any, None]],
-        on_close: Callable[[Hearing], Coroutine[Any, Any, None]],
+        watch: HeartbeatMonitor,
+        wait: Callable[[BaseListener], Coroutine[Any, Any, None]],
+        on_close: Callable[[BaseListener], Coroutine[Any, Any, None]],
     ) -> None:
         self.owner = owner
         self.timeout_s = timeout_s
@@ -81,7 +81,7 @@ class Hearing:
         self._wait = wait
         self._on_close = on_close
         self._queue = NotificationQueue()
-        self.ordering = Ordering()
+        self.ordering = ReorderBuffer()
         self.number: int | None = None
         self.takes_records = False
         self.has_news = False
@@ -101,7 +101,7 @@ class Hearing:
         return len(self._queue)
 
     def begin(self, source: Any, sequence: int) -> None:
-        """The cluster tells from a sequence on; see `Ordering.begin`."""
+        """The cluster tells from a sequence on; see `ReorderBuffer.begin`."""
         for notification in self.ordering.begin(source, sequence):
             self._queue.put(notification)
 
@@ -138,7 +138,7 @@ class Hearing:
             await self._on_close(self)
 
 
-class Listener(Hearing):
+class Listener(BaseListener):
     """Iterator over an owner's notifications; made by `Client.listen`.
 
     It is registered with the cluster when it is made, not when it is first asked. It ends after `timeout_s`
@@ -171,7 +171,7 @@ class Listener(Hearing):
         run(self._end())
 
 
-class AsyncListener(Hearing):
+class AsyncListener(BaseListener):
     """Asynchronous iterator over an owner's notifications; made by `AsyncClient.listen`.
 
     Attributes

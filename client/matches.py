@@ -140,7 +140,7 @@ def matches_from_reply(
     )
 
 
-def divided(message: Message, answer: Answer, event_counts: Sequence[int]) -> list[Matches]:
+def split_reply(message: Message, answer: Answer, event_counts: Sequence[int]) -> list[Matches]:
     """Read the reply to batches that were published as one.
 
     Parameters

@@ -17,7 +17,7 @@ from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 
 
-class _OnItsWay:
+class _BasePending:
     """A publication and, in time, its answer.
 
     Parameters
@@ -53,7 +53,7 @@ class _OnItsWay:
         return self._matches
 
 
-class Pending(_OnItsWay):
+class Pending(_BasePending):
     """A publication and, in time, its answer; made by `Client.publish_soon`."""
 
     __slots__ = ()
@@ -69,7 +69,7 @@ class Pending(_OnItsWay):
         return run(self._result())
 
 
-class AsyncPending(_OnItsWay):
+class AsyncPending(_BasePending):
     """A publication and, in time, its answer; made by `AsyncClient.publish_soon`. It can be awaited."""
 
     __slots__ = ()

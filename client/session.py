@@ -18,9 +18,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from pubsub_cluster.client.callbacks import News
-from pubsub_cluster.client.listener import Hearing
-from pubsub_cluster.client.listener_table import Numbered
+from pubsub_cluster.client.callbacks import CallbackQueue
+from pubsub_cluster.client.listener import BaseListener
+from pubsub_cluster.client.listener_table import ListenerTable
 from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
 from pubsub_cluster.client.transport.connection import (
     NOTHING,
@@ -29,9 +29,9 @@ from pubsub_cluster.client.transport.connection import (
     Instructions,
     Request,
 )
-from pubsub_cluster.client.transport.handshake import check_version, life_of
-from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, Watch
-from pubsub_cluster.client.transport.multicast_reader import WAYS, reached_from
+from pubsub_cluster.client.transport.handshake import check_version, incarnation_of
+from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
+from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.language.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.protocol.messages import Buffer, Message, Op
@@ -45,7 +45,7 @@ GAP_S_MAX = 0.1
 # More answers than a client can have unanswered: what has arrived is read before anything is given up.
 MESSAGES_PER_ROUND_MAX = 1_024
 
-_Hearing = TypeVar("_Hearing", bound=Hearing)
+_Listener = TypeVar("_Listener", bound=BaseListener)
 
 
 class Session:
@@ -61,20 +61,20 @@ class Session:
     """
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto") -> None:
-        if way not in WAYS:
-            raise CallerError("there is no such way for notifications", seen=way, limit=list(WAYS))
+        if way not in DELIVERY_MODES:
+            raise CallerError("there is no such way for notifications", seen=way, limit=list(DELIVERY_MODES))
         self._way = way
         self.endpoint = endpoint
         self.timeout_s = timeout_s
         self.client_id = os.urandom(8).hex()
         self.connection = Connection(self.client_id, endpoint, SILENCE_S)
         self._transport = Transport(endpoint)
-        self._listeners: dict[ListenKey, Hearing] = {}
-        self._numbered = Numbered()
-        self._with_gaps: set[Hearing] = set()
-        self._news = News()
+        self._listeners: dict[ListenKey, BaseListener] = {}
+        self._listener_table = ListenerTable()
+        self._with_gaps: set[BaseListener] = set()
+        self._callbacks = CallbackQueue()
         self._looked_s = -math.inf
-        self._told_count = 0
+        self._callback_count = 0
         self._checked_hello: dict[str, Any] | None = None
         self.closed = False
 
@@ -86,7 +86,7 @@ class Session:
                 listener.closed = True
             self._close_transport()
             self.connection.close(_closed(), time.monotonic())
-            self._tell()
+            self._run_callbacks()
 
     async def hello(self) -> dict[str, Any]:
         """Return what the cluster says of itself, asking it on first use.
@@ -146,16 +146,16 @@ class Session:
         Returns how many answers and notifications those were.
         """
         self._check_open()
-        told_before = self._all_told_count
+        count_before = self._total_callback_count
         end_s = time.monotonic() + timeout_s
         while True:
-            next_s = self._look_after_callers()
-            await self._pump(lambda: self._has_news(told_before), min(next_s, end_s))
+            next_s = self._check_callback_heartbeats()
+            await self._pump(lambda: self._has_news(count_before), min(next_s, end_s))
             self._check_open()
-            if self._all_told_count != told_before or time.monotonic() >= end_s:
-                return self._all_told_count - told_before
+            if self._total_callback_count != count_before or time.monotonic() >= end_s:
+                return self._total_callback_count - count_before
 
-    async def wait_for_room(self, pending_max: int) -> None:
+    async def wait_for_capacity(self, pending_max: int) -> None:
         """Wait until fewer than `pending_max` requests are unanswered; deadlines bound it."""
         connection = self.connection
         if connection.pending_count >= pending_max:
@@ -163,17 +163,17 @@ class Session:
 
     async def listen(
         self,
-        kind: Callable[..., _Hearing],
+        kind: Callable[..., _Listener],
         owner: str,
         timeout_s: float | None,
         on_silence: Callable[[], None] | None = None,
         on_return: Callable[[], None] | None = None,
         on_notification: Callable[[Notification], object] | None = None,
         durable: str | None = None,
-    ) -> _Hearing:
+    ) -> _Listener:
         """Register a listener; a second one for the same owner and name takes the first one's place."""
         key = (owner, durable)
-        watch = Watch(self.connection, key, self.timeout_s, on_silence, on_return)
+        watch = HeartbeatMonitor(self.connection, key, self.timeout_s, on_silence, on_return)
         listener = kind(owner, timeout_s, watch, self._wait_for_notification, self._stop_listening)
         listener.on_notification = on_notification
         listener.takes_records = durable is None and self._way != "unicast"
@@ -203,21 +203,21 @@ class Session:
         """Let time pass."""
         time.sleep(pause_s)
 
-    async def _stop_listening(self, listener: Hearing) -> None:
+    async def _stop_listening(self, listener: BaseListener) -> None:
         if self._drop(listener) and not self.closed and self.connection.hello is not None:
-            await self._say_goodbye(listener.listen_fields)
+            await self._send_unlisten(listener.listen_fields)
 
-    def _drop(self, listener: Hearing) -> bool:
+    def _drop(self, listener: BaseListener) -> bool:
         """Forget a listener; return whether it was known."""
         fields = listener.listen_fields
         if self._listeners.get(listen_key(fields)) is not listener:
             return False
         del self._listeners[listen_key(fields)]
-        self._numbered.renew(self._listeners.values())
+        self._listener_table.renew(self._listeners.values())
         self.connection.set_listening(fields, False)
         return True
 
-    async def _say_goodbye(self, fields: Mapping[str, Any]) -> None:
+    async def _send_unlisten(self, fields: Mapping[str, Any]) -> None:
         said = {name: value for name, value in fields.items() if name not in ("window", "records")}
         request = await self.send(Op.UNLISTEN, said)
         try:
@@ -225,7 +225,7 @@ class Session:
         finally:
             self.connection.forget(request)
 
-    async def _wait_for_notification(self, listener: Hearing) -> None:
+    async def _wait_for_notification(self, listener: BaseListener) -> None:
         """Wait until the listener has a notification or its time is up.
 
         Raises
@@ -237,29 +237,29 @@ class Session:
         self._check_open()
         end_s = math.inf if listener.timeout_s is None else time.monotonic() + listener.timeout_s
         while not listener.queued_count and not listener.closed and time.monotonic() < end_s:
-            next_s = self._look_after([listener])
+            next_s = self._check_heartbeats([listener])
             await self._pump(lambda: bool(listener.queued_count) or listener.closed, min(next_s, end_s))
 
-    def _look_after(self, listeners: Sequence[Hearing]) -> float:
+    def _check_heartbeats(self, listeners: Sequence[BaseListener]) -> float:
         """See whether the cluster is there for listeners; return when to do so again."""
         now_s = time.monotonic()
         for listener in listeners:
             self._do(listener.watch.look(now_s))
         return now_s + HEARTBEAT_S if listeners else math.inf
 
-    def _has_news(self, told_before: int) -> bool:
+    def _has_news(self, count_before: int) -> bool:
         """True when somebody is to be told of something, or has been."""
-        return bool(self.connection.finished or self._news) or self._all_told_count != told_before
+        return bool(self.connection.finished or self._callbacks) or self._total_callback_count != count_before
 
     @property
-    def _all_told_count(self) -> int:
-        return self._told_count + self._news.told_count
+    def _total_callback_count(self) -> int:
+        return self._callback_count + self._callbacks.call_count
 
-    def _look_after_callers(self) -> float:
+    def _check_callback_heartbeats(self) -> float:
         """Look after those that call a function, now and then: they may be many."""
         if time.monotonic() >= self._looked_s + HEARTBEAT_S / 2:
             self._looked_s = time.monotonic()
-            self._look_after([one for one in self._listeners.values() if one.on_notification])
+            self._check_heartbeats([one for one in self._listeners.values() if one.on_notification])
         return self._looked_s + HEARTBEAT_S / 2
 
     def _greeted(self, start_s: float) -> bool:
@@ -279,7 +279,7 @@ class Session:
                 break
             wake_s = min(self._wake_at_s(), deadline_s, now_s + HEARTBEAT_S)
             self._transport.wait(wake_s - now_s)
-        self._tell()
+        self._run_callbacks()
 
     def _turn(self) -> None:
         """Take in what has arrived, then do what is overdue: a caller may have been away for long."""
@@ -301,16 +301,16 @@ class Session:
         wake_s = self.connection.wake_at_s()
         return min(times, default=math.inf) if wake_s is None else min([wake_s, *times])
 
-    def _tell(self) -> None:
+    def _run_callbacks(self) -> None:
         """Tell of what has come, with the state in order: whoever is told may use the client."""
         finished = self.connection.finished
         while finished:
             request = finished.popleft()
-            told, request.on_finish = request.on_finish, None
-            self._told_count += 1
-            if told is not None:
-                told()
-        self._news.tell()
+            callback, request.on_finish = request.on_finish, None
+            self._callback_count += 1
+            if callback is not None:
+                callback()
+        self._callbacks.tell()
 
     def _reopen(self) -> None:
         self._transport.reopen()
@@ -343,18 +343,18 @@ class Session:
                     listener.hear(notification, now_s)
                 self._note(listener)
 
-    def _note(self, listener: Hearing) -> None:
+    def _note(self, listener: BaseListener) -> None:
         """Remember what is to be done for a listener that has heard something."""
         if listener.ordering.has_gap:
             self._with_gaps.add(listener)
         elif self._with_gaps:
             self._with_gaps.discard(listener)
-        self._news.note(listener)
+        self._callbacks.note(listener)
 
-    def _begin(self, listener: Hearing, header: Mapping[str, Any]) -> None:
+    def _begin(self, listener: BaseListener, header: Mapping[str, Any]) -> None:
         """Take the answer to a `listen`: from which notification on, and whether it is who told before."""
         assert self.connection.hello is not None
-        source = (*life_of(self.connection.hello), header.get("number"))
+        source = (*incarnation_of(self.connection.hello), header.get("number"))
         sequence = header.get("sequence")
         if not isinstance(sequence, int):
             raise ProtocolError("the answer to `listen` lacks a sequence", seen=dict(header))
@@ -362,7 +362,7 @@ class Session:
         if header.get("records") is not None:
             self._open_records(reached_from(self.endpoint, header["records"]))
             listener.number, listener.ordering.wait_s = header.get("number"), GAP_S_MAX
-        self._numbered.renew(self._listeners.values())
+        self._listener_table.renew(self._listeners.values())
 
     def _open_records(self, facts: Mapping[str, Any]) -> None:
         if self._transport.open_records(facts, self._way):
@@ -372,7 +372,7 @@ class Session:
     def _take_records(self) -> None:
         now_s = time.monotonic()
         for record in self._transport.receive_records():
-            for listener in self._numbered.hear(record, now_s):
+            for listener in self._listener_table.hear(record, now_s):
                 self._note(listener)
 
     def _check_open(self) -> None:

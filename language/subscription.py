@@ -11,10 +11,10 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.compiler.from_json import Compiler
+from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.compiler.vocabulary import Conjunction, Conjunctions
+from pubsub_cluster.language.compiler.vocabulary import Conjunction, ConjunctionCompiler
 from pubsub_cluster.language.errors import ExpressionError, WindowError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.language.predicate import NormalForm
@@ -37,9 +37,9 @@ class ExpressionReader:
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self._schema = schema
         self._limits = limits
-        self._compiler = Compiler(schema, limits)
+        self._compiler = JsonCompiler(schema, limits)
         self._text = TextCompiler(schema, limits)
-        self._conjunctions = Conjunctions(schema, limits)
+        self._conjunctions = ConjunctionCompiler(schema, limits)
 
     def conjunction(self, expression: bytes) -> Conjunction | None:
         """Return the form of an expression of the commonest kind; None: find out the long way."""

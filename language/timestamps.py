@@ -49,7 +49,7 @@ def timestamp_us(text: str) -> int | None:
     return seconds * 1_000_000 + int((fraction or "0")[:6].ljust(6, "0"))
 
 
-def parse_instant(name: str, text: str | None) -> int | None:
+def parse_timestamp(name: str, text: str | None) -> int | None:
     """Return an instant in microseconds since the epoch: RFC 3339 text, or the number itself.
 
     Raises

@@ -139,7 +139,7 @@ SUBSCRIBE_ITEM_FIELDS = Fields(
     frozenset({"expr"}), frozenset({"id", "owner", "valid_from", "valid_until", "metadata"})
 )
 UPDATE_ITEM_FIELDS = Fields(frozenset({"id", "expr"}), frozenset({"valid_from", "valid_until", "metadata"}))
-RETAINED_TOLD, RETAINED_TOLD_MAX = 100, 1_000
+RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX = 100, 1_000
 """Retained events that a new subscription is told, unless it says how many; and the most that it may say."""
 DESCRIBED_IDS_MAX = 1_000
 """Ids of one request to describe: their metadata is the reply, and has to fit into a message."""

@@ -16,7 +16,7 @@ from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import ERROR, FRAME_COUNT_MAX, MAGIC, REPLY, Buffer, Message
 
 REPLIES, REQUESTS = "replies", "requests"
-TOGETHER_SIZE_BYTES_MAX = 96 << 10
+REPLIES_SIZE_BYTES_MAX = 96 << 10
 """Buffers of answers that share a message; a client that keeps one of the answers keeps them all."""
 REQUESTS_SIZE_BYTES_MAX = 512 << 10
 """Bytes of requests that a client sends in one message; a larger one goes alone."""
@@ -33,7 +33,7 @@ class _Requests(msgspec.Struct, forbid_unknown_fields=True):
 _requests = msgspec.json.Decoder(_Requests).decode
 
 
-def together(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buffer]:
+def multipart_frames(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buffer]:
     """Return the frames of one message that carries all of them, each given as its own frames.
 
     Parameters
@@ -85,7 +85,7 @@ def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
     return [[MAGIC, bytes(request), *mine] for request, mine in zip(header.requests, buffers, strict=True)]
 
 
-def taken_apart(message: Message) -> Iterator[Message]:
+def parse_replies(message: Message) -> Iterator[Message]:
     """Yield the answers that a message carries.
 
     Raises

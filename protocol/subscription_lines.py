@@ -13,7 +13,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.language.errors import ExpressionError
-from pubsub_cluster.language.timestamps import parse_instant
+from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem
 
 OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata")
@@ -43,7 +43,7 @@ def read_item(line: bytes, owner: str | None, as_it_is: bool = False) -> dict[st
         item = _any_item(line)
     for name in ("valid_from", "valid_until"):
         if isinstance(item.get(name), str):
-            item[name] = parse_instant(f"`{name}`", item[name])
+            item[name] = parse_timestamp(f"`{name}`", item[name])
     if owner is not None:
         item.setdefault("owner", owner)
     return item

@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
-from pubsub_cluster.language.compiler.from_json import Compiler
+from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
@@ -60,7 +60,7 @@ class _Verification:
         # Event types affect validation, not matching, so the generated events need none.
         self._untyped = replace(self._schema, types=None)
         self._limits = Limits(**task.limits)
-        self._compiler = Compiler(self._schema, self._limits)
+        self._compiler = JsonCompiler(self._schema, self._limits)
         self._counts = CatalogueCounts(*task.counts)
         columns = self._reader.columns
         rows = np.flatnonzero(~is_removed(columns, slice(0, self._counts.rows), task.version))

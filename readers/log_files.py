@@ -150,14 +150,14 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
     return found
 
 
-def is_packed(head: bytes) -> bool:
+def is_gzip(head: bytes) -> bool:
     """Say whether a file that begins so is packed with gzip."""
     return head.startswith(_GZIP)
 
 
 def unpacked(file: Any, head: bytes) -> Any:
     """Return what is packed in a file that begins so; the file itself where it is plain."""
-    if not is_packed(head):
+    if not is_gzip(head):
         return file
     return io.BufferedReader(cast(io.RawIOBase, gzip.GzipFile(None, "rb", fileobj=file)))
 
@@ -175,8 +175,8 @@ def _file_blocks(path: Path, on_bad: OnBad) -> Iterator[Block]:
             yield from _zip_blocks(path, on_bad)
             return
         # A pipe that is named like a file cannot be wound back.
-        start = _Ahead(head, file)
-        if not is_packed(head):
+        start = _PeekedFile(head, file)
+        if not is_gzip(head):
             yield from _lines(start, path.name, lambda size_bytes: size_bytes, on_bad)
             return
         inner = path.name[:-3] if path.name.lower().endswith(".gz") else path.name
@@ -205,7 +205,7 @@ def _zip_blocks(path: Path, on_bad: OnBad) -> Iterator[Block]:
                 on_bad(_unreadable(place.name, error))
 
 
-class _Ahead:
+class _PeekedFile:
     """A binary file whose first bytes have been read already; counts what is taken from it."""
 
     def __init__(self, head: bytes, file: BinaryIO) -> None:

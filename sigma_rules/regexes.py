@@ -67,10 +67,10 @@ def to_re2(pattern: str, multiline: bool = False) -> str:
     ExpressionError
         Something that RE2 would take for something else: ``$`` that something follows, flags within.
     """
-    return _Spelling(pattern, multiline).spelt()
+    return _Translator(pattern, multiline).spelt()
 
 
-class _Spelling:
+class _Translator:
     """One walk over a pattern."""
 
     def __init__(self, pattern: str, multiline: bool) -> None:

@@ -132,7 +132,7 @@ def load_rules(
         A path does not exist or cannot be read.
     """
     table = default_logsources() if logsources is None else logsources
-    reading = _Reading(table, limits)
+    reading = _RuleLoader(table, limits)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", FutureWarning)  # `re` on `[[` within a class, which is meant as it is
         for document in read_documents(paths):
@@ -140,7 +140,7 @@ def load_rules(
     return RuleSet(tuple(reading.rules), tuple(reading.refused), tuple(reading.not_applicable))
 
 
-class _Reading:
+class _RuleLoader:
     """One reading of rules: what has become of the documents so far."""
 
     def __init__(self, logsources: LogSources, limits: Limits) -> None:

@@ -18,7 +18,7 @@ from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.cli.rules.match import renames, rules_options
 from pubsub_cluster.language.documents import split_json_array
 from pubsub_cluster.language.errors import EventError, LimitError, PubSubError, error_from_dict
-from pubsub_cluster.language.timestamps import parse_instant
+from pubsub_cluster.language.timestamps import parse_timestamp
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Matches
@@ -192,7 +192,7 @@ def publish(
       echo '{"origin": "JFK", "dest": "LAX", "dep_delay": 75}' | pubsub-cluster publish -
       tail -F events.ndjson | pubsub-cluster publish - --counts
     """
-    until = parse_instant("--valid-until", valid_until)
+    until = parse_timestamp("--valid-until", valid_until)
     if not sigma and (maps or map_file or logsources_file):
         raise click.UsageError("--map, --map-file and --logsources require --sigma")
     lines: Iterable[bytes] = read_lines(file, with_pauses=True)

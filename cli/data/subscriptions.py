@@ -18,8 +18,8 @@ from pubsub_cluster.cli.common import (
 from pubsub_cluster.cli.lines import read_lines
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError
-from pubsub_cluster.language.timestamps import parse_instant
-from pubsub_cluster.protocol.messages import RETAINED_TOLD, RETAINED_TOLD_MAX
+from pubsub_cluster.language.timestamps import parse_timestamp
+from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 @click.option("--owner", help="Owner to notify of matches (see `listen`).")
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
-@click.option("--retained", type=click.IntRange(0, RETAINED_TOLD_MAX), default=RETAINED_TOLD,
+@click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
               show_default=True, help="Maximum number of matching retained events to print.")  # fmt: skip
 @cluster_options
 @json_option
@@ -65,8 +65,8 @@ def subscribe(
             parse_expression(expression),
             id=subscription_id,
             owner=owner,
-            valid_from=parse_instant("--valid-from", valid_from),
-            valid_until=parse_instant("--valid-until", valid_until),
+            valid_from=parse_timestamp("--valid-from", valid_from),
+            valid_until=parse_timestamp("--valid-until", valid_until),
             retained=retained,
         )
     _print_made("Subscribed", made, as_json)
@@ -100,7 +100,7 @@ def update(
     """
     window = {"valid_from": ("--valid-from", valid_from), "valid_until": ("--valid-until", valid_until)}
     given: dict[str, Any] = {
-        name: None if text == "none" else parse_instant(option, text)
+        name: None if text == "none" else parse_timestamp(option, text)
         for name, (option, text) in window.items()
         if text is not None
     }

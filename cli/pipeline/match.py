@@ -11,7 +11,7 @@ from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.language.timestamps import parse_instant
+from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
@@ -69,7 +69,7 @@ def match(
     if output is None:
         raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
-    options |= {"event_id": event_id or None, "at_us": parse_instant("--at", at)}
+    options |= {"event_id": event_id or None, "at_us": parse_timestamp("--at", at)}
     check_output(output, output_kinds.MATCHES, [*events, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.client.batches.encoding import Batch, Publication
-from pubsub_cluster.client.matches import Matches, divided, matches_from_reply
+from pubsub_cluster.client.matches import Matches, matches_from_reply, split_reply
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.errors import BusyError, LimitError, PoisonBatchError
@@ -26,11 +26,11 @@ from pubsub_cluster.protocol.messages import Op
 
 PARTS_IN_FLIGHT = 5
 """Of a list of batches: the fewer, the more travel together, and the sooner workers may run dry."""
-STACK_VALUES_MAX = 384 << 10
+COALESCED_VALUES_MAX = 384 << 10
 """What the cluster has matched in one go."""
 
 
-class Ways(NamedTuple):
+class BatchPublisher(NamedTuple):
     """How batches become publications.
 
     Attributes
@@ -48,7 +48,7 @@ class Ways(NamedTuple):
     anew: Callable[[Batch], Coroutine[Any, Any, Matches]]
 
 
-class Sent(NamedTuple):
+class InFlight(NamedTuple):
     """A request, and the batches whose events it has.
 
     Attributes
@@ -67,7 +67,7 @@ class Sent(NamedTuple):
 
 
 async def publish_list(
-    session: Session, batches: Sequence[Batch], in_flight: int, ways: Ways
+    session: Session, batches: Sequence[Batch], in_flight: int, publisher: BatchPublisher
 ) -> AsyncGenerator[Matches, None]:
     """Publish batches with at most `in_flight` of them unanswered; yield their matches in order.
 
@@ -79,20 +79,20 @@ async def publish_list(
         A batch is refused as a whole; those before it are answered.
     """
     at_once = max(1, in_flight // PARTS_IN_FLIGHT)
-    waiting: deque[Sent] = deque()
+    waiting: deque[InFlight] = deque()
     unanswered = 0
     source = iter(batches)
     try:
         while several := list(islice(source, at_once)):
-            await _send(session, several, ways, waiting)
+            await _send(session, several, publisher, waiting)
             unanswered += len(several)
             while unanswered > in_flight - at_once:
                 unanswered -= len(waiting[0].batches)
-                async with aclosing(_answers(session, waiting.popleft(), ways)) as answers:
+                async with aclosing(_answers(session, waiting.popleft(), publisher)) as answers:
                     async for matches in answers:
                         yield matches
         while waiting:
-            async with aclosing(_answers(session, waiting.popleft(), ways)) as answers:
+            async with aclosing(_answers(session, waiting.popleft(), publisher)) as answers:
                 async for matches in answers:
                     yield matches
     finally:
@@ -100,26 +100,28 @@ async def publish_list(
             session.connection.forget(sent.request)
 
 
-async def _send(session: Session, batches: Sequence[Batch], ways: Ways, waiting: deque[Sent]) -> None:
+async def _send(
+    session: Session, batches: Sequence[Batch], publisher: BatchPublisher, waiting: deque[InFlight]
+) -> None:
     """Send batches, as few publications as they fit into; what is sent goes to `waiting`."""
-    size = _stack_size(batches[0])
+    size = _coalesce_count(batches[0])
     for first in range(0, len(batches), size):
         stack = batches[first : first + size]
-        publication = await ways.stacked(stack) if len(stack) > 1 else None
+        publication = await publisher.stacked(stack) if len(stack) > 1 else None
         if publication is not None:
             request = await session.send(Op.PUBLISH, publication.fields, publication.buffers)
-            waiting.append(Sent(request, publication, stack, [_shape_of(batch)[1] for batch in stack]))
+            waiting.append(InFlight(request, publication, stack, [_shape_of(batch)[1] for batch in stack]))
             continue
         for batch in stack:
-            publication = await ways.alone(batch)
+            publication = await publisher.alone(batch)
             request = await session.send(Op.PUBLISH, publication.fields, publication.buffers)
-            waiting.append(Sent(request, publication, [batch], []))
+            waiting.append(InFlight(request, publication, [batch], []))
 
 
-def _stack_size(batch: Batch) -> int:
+def _coalesce_count(batch: Batch) -> int:
     """Return how many batches like this one are stacked at most."""
     column_count, event_count = _shape_of(batch)
-    return max(1, STACK_VALUES_MAX // (max(column_count, 3) * event_count)) if event_count else 1
+    return max(1, COALESCED_VALUES_MAX // (max(column_count, 3) * event_count)) if event_count else 1
 
 
 def _shape_of(batch: Any) -> tuple[int, int]:
@@ -130,7 +132,9 @@ def _shape_of(batch: Any) -> tuple[int, int]:
     return len(batch), len(column) if isinstance(column, np.ndarray) and column.ndim == 1 else 0
 
 
-async def _answers(session: Session, sent: Sent, ways: Ways) -> AsyncGenerator[Matches, None]:
+async def _answers(
+    session: Session, sent: InFlight, publisher: BatchPublisher
+) -> AsyncGenerator[Matches, None]:
     """Yield the matches of each batch of a request, when they are there."""
     publication, batches = sent.publication, sent.batches
     try:
@@ -139,10 +143,10 @@ async def _answers(session: Session, sent: Sent, ways: Ways) -> AsyncGenerator[M
         if len(batches) == 1:
             raise
         for batch in batches:
-            yield await ways.anew(batch)
+            yield await publisher.anew(batch)
         return
     if len(batches) == 1:
         yield matches_from_reply(message, publication.answer, publication.with_ids, publication.refused)
         return
-    for matches in divided(message, publication.answer, sent.event_counts):
+    for matches in split_reply(message, publication.answer, sent.event_counts):
         yield matches

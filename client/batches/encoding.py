@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 import orjson
 
 from pubsub_cluster.language.errors import CallerError, EventError, LimitError
-from pubsub_cluster.protocol.batch.dense import DenseColumns, dense_columns, stacked_columns
+from pubsub_cluster.protocol.batch.dense import DenseColumns, coalesced_columns, dense_columns
 from pubsub_cluster.protocol.messages import PACKED_SIZE_BYTES_MAX, Answer, Buffer, packed
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ def publication_of(
     return Publication(header, buffers, answer, with_ids, dict(payload.refused))
 
 
-def stack_of(
+def coalesced_publication(
     batches: Sequence[Batch],
     answer: Answer,
     fields: Mapping[str, Any],
@@ -116,7 +116,7 @@ def stack_of(
     Publication or None
         None where they are not of the same columns of integers, or beyond the limits together.
     """
-    dense = stacked_columns(batches, PACKED_SIZE_BYTES_MAX)
+    dense = coalesced_columns(batches, PACKED_SIZE_BYTES_MAX)
     if dense is None or dense.event_count > events_max or len(dense.block) > size_bytes_max:
         return None
     return _of_dense(dense, {"batch": None, "answer": answer.value, "ids": False, **fields}, answer, False)

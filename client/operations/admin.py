@@ -16,11 +16,11 @@ RESIZE_TIMEOUT_S = 120.0
 JOB_TIMEOUT_S = 600.0
 AWAY_S_MAX = 180.0
 """So long may a cluster not answer while it takes a restored catalogue over: a million take seconds."""
-_LOOK_EVERY_S = 0.05
+_POLL_INTERVAL_S = 0.05
 StatsKind: TypeAlias = Literal["subscription", "owner", "group"]
 
 
-class OperatorCalls:
+class AdminCalls:
     """Calls about the cluster itself; part of `Calls`."""
 
     _session: Session
@@ -35,7 +35,7 @@ class OperatorCalls:
 
     async def status(self) -> dict[str, Any]:
         """Return the cluster's state: processes, catalogue, generations, counters."""
-        return _facts(await self._session.ask(Op.STATUS, {}))
+        return _reply_fields(await self._session.ask(Op.STATUS, {}))
 
     async def stats(
         self, kind: StatsKind, names: Iterable[str | int] | None = None, *, top: int = COUNTED_ITEMS
@@ -58,11 +58,11 @@ class OperatorCalls:
 
     async def tune_show(self) -> dict[str, Any]:
         """Return what the tuner knows and has built."""
-        return _facts(await self._session.ask(Op.TUNE, {"action": "show"}))
+        return _reply_fields(await self._session.ask(Op.TUNE, {"action": "show"}))
 
     async def tune_now(self) -> dict[str, Any]:
         """Ask the tuner to build a generation now."""
-        return _facts(await self._session.ask(Op.TUNE, {"action": "now"}))
+        return _reply_fields(await self._session.ask(Op.TUNE, {"action": "now"}))
 
     async def tune_set(self, name: str, value: float | None) -> dict[str, Any]:
         """Change a setting while the cluster works, and for later starts; return all that may be set.
@@ -164,14 +164,14 @@ class OperatorCalls:
         answered_s = time.monotonic()
         while True:
             try:
-                found = _facts(await self._session.ask(Op.JOB, {"job": number}))
+                found = _reply_fields(await self._session.ask(Op.JOB, {"job": number}))
             except ReplyTimeoutError:
                 now_s = time.monotonic()
                 if op is not Op.RESTORE or now_s > min(deadline_s, answered_s + AWAY_S_MAX):
                     raise
                 continue
             except ProtocolError as error:
-                raise _forgotten(op) from error
+                raise _job_lost_error(op) from error
             answered_s = time.monotonic()
             if found["state"] == "failed":
                 raise error_from_dict(found["error"])
@@ -183,7 +183,7 @@ class OperatorCalls:
                     limit=f"{timeout_s} s",
                     remedy="It goes on; `pubsub-cluster status` tells when the keeper is at it.",
                 )
-            await self._session.pause(_LOOK_EVERY_S)
+            await self._session.pause(_POLL_INTERVAL_S)
 
     async def resize(
         self,
@@ -247,14 +247,14 @@ class OperatorCalls:
                     limit=f"{timeout_s:g} s",
                     remedy="The resize goes on; `status` tells when it is over.",
                 )
-            await self._session.pause(_LOOK_EVERY_S)
+            await self._session.pause(_POLL_INTERVAL_S)
 
     async def stop_cluster(self) -> None:
         """Ask the cluster to finish what it has accepted and stop; returns when it has agreed."""
         await self._session.ask(Op.STOP, {})
 
 
-def _forgotten(op: Op) -> ClusterError:
+def _job_lost_error(op: Op) -> ClusterError:
     return ClusterError(
         f"the cluster was restarted during the {op.value}: it may have been carried out or not",
         remedy="`list` and `status` tell what subscriptions there are; to restore once more does no harm."
@@ -263,5 +263,5 @@ def _forgotten(op: Op) -> ClusterError:
     )
 
 
-def _facts(message: Message) -> dict[str, Any]:
+def _reply_fields(message: Message) -> dict[str, Any]:
     return {name: value for name, value in message.header.items() if name not in ("op", "request", "ok")}

@@ -15,18 +15,24 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, Ways, publish_list
-from pubsub_cluster.client.batches.encoding import Batch, Publication, answer_of, publication_of, stack_of
+from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
+from pubsub_cluster.client.batches.encoding import (
+    Batch,
+    Publication,
+    answer_of,
+    coalesced_publication,
+    publication_of,
+)
 from pubsub_cluster.client.catalogue import CatalogueCalls, Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription
 from pubsub_cluster.client.matches import Matches, matches_from_reply
-from pubsub_cluster.client.operations.admin import OperatorCalls
+from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.pipelining import ask_in_order
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.protocol.messages import RETAINED_TOLD, Message, Op
+from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
 
 PENDING_MAX = 512
@@ -36,7 +42,7 @@ AnswerName: TypeAlias = Literal["handles", "counts", "none"]
 _Pending = TypeVar("_Pending")
 
 
-class Calls(OperatorCalls, SchemaCalls):
+class Calls(AdminCalls, SchemaCalls):
     """What a client can do, whether or not its session blocks.
 
     Parameters
@@ -62,7 +68,7 @@ class Calls(OperatorCalls, SchemaCalls):
         valid_from: int | None = None,
         valid_until: int | None = None,
         metadata: Mapping[str, Any] | None = None,
-        retained: int = RETAINED_TOLD,
+        retained: int = RETAINED_DEFAULT,
     ) -> Subscription:
         """Make a subscription; it is durable, and seen by every later batch, when this returns.
 
@@ -102,7 +108,7 @@ class Calls(OperatorCalls, SchemaCalls):
         items: Iterable[Mapping[str, Any]],
         on_progress: Callable[[int], None] | None = None,
         *,
-        retained: int = RETAINED_TOLD,
+        retained: int = RETAINED_DEFAULT,
     ) -> list[Subscription | PubSubError]:
         """Make many subscriptions, pipelined; one that is refused leaves the others as they are.
 
@@ -125,7 +131,7 @@ class Calls(OperatorCalls, SchemaCalls):
         return await _collected(self._catalogue.subscribe(items, retained), on_progress)
 
     async def subscribe_stream(
-        self, items: Iterable[Mapping[str, Any]], *, retained: int = RETAINED_TOLD
+        self, items: Iterable[Mapping[str, Any]], *, retained: int = RETAINED_DEFAULT
     ) -> AsyncGenerator[Subscription | PubSubError, None]:
         """Do what `subscribe_many` does for more items than fit into memory: yield what became of each.
 
@@ -271,12 +277,12 @@ class Calls(OperatorCalls, SchemaCalls):
         """
         in_flight = max(1, in_flight)
         if isinstance(batches, list | tuple) and in_flight >= PARTS_IN_FLIGHT:
-            ways = Ways(
+            publisher = BatchPublisher(
                 lambda batch: self._publication(batch, answer, ids, None, None, valid_until),
-                lambda stack: self._stack(stack, answer, ids, valid_until),
+                lambda stack: self._coalesce(stack, answer, ids, valid_until),
                 lambda batch: self.publish(batch, answer=answer, ids=ids, valid_until=valid_until),
             )
-            async with aclosing(publish_list(self._session, batches, in_flight, ways)) as found:
+            async with aclosing(publish_list(self._session, batches, in_flight, publisher)) as found:
                 async for matches in found:
                     yield matches
             return
@@ -311,18 +317,18 @@ class Calls(OperatorCalls, SchemaCalls):
         size_bytes_max, events_max = await self._catalogue.batch_limits()
         fields = self._batch_fields(batch_id)
         if at is not None:
-            fields["at"] = _instant("at", at)
+            fields["at"] = _timestamp("at", at)
         if valid_until is not None:
-            fields["valid_until"] = _instant("valid_until", valid_until)
+            fields["valid_until"] = _timestamp("valid_until", valid_until)
         return publication_of(batch, answer_of(answer), ids, fields, size_bytes_max, events_max)
 
-    async def _stack(
+    async def _coalesce(
         self, batches: Sequence[Batch], answer: AnswerName, ids: bool, valid_until: int | None
     ) -> Publication | None:
         """Return batches as one; what is retained is known by its own batch."""
         if answer == "none" or ids or valid_until is not None:
             return None
-        return stack_of(
+        return coalesced_publication(
             batches, answer_of(answer), self._batch_fields(None), *await self._catalogue.batch_limits()
         )
 
@@ -347,7 +353,7 @@ async def soon(
 ) -> _Pending:
     """Do what `publish_soon` does, for a client of either kind."""
     publication = await calls._publication(batch, answer, ids, batch_id, at, valid_until)
-    await calls._session.wait_for_room(PENDING_MAX)
+    await calls._session.wait_for_capacity(PENDING_MAX)
     request = await calls._session.send(Op.PUBLISH, publication.fields, publication.buffers)
     pending = kind(calls._session, request, publication)
     request.on_finish = _ignored if on_answer is None else partial(on_answer, pending)
@@ -361,7 +367,7 @@ def endpoint_of(data_dir: str | os.PathLike[str] | None, endpoint: str | None) -
     return client_endpoint(default_data_dir() if data_dir is None else data_dir)
 
 
-def _instant(name: str, given: int) -> int:
+def _timestamp(name: str, given: int) -> int:
     if type(given) is not int:  # JSON says null for a NaN, which stands for none
         raise CallerError(f"`{name}` is not an integer of microseconds", seen=given)
     return given

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pubsub_cluster.client.notifications import ListenKey, listen_key
-from pubsub_cluster.client.transport.handshake import hello_frames, life_of
+from pubsub_cluster.client.transport.handshake import hello_frames, incarnation_of
 from pubsub_cluster.language.errors import (
     BusyError,
     ProtocolError,
@@ -42,7 +42,7 @@ from pubsub_cluster.protocol.messages import (
     parse_message,
     request_frames,
 )
-from pubsub_cluster.protocol.multipart import REPLIES, taken_apart
+from pubsub_cluster.protocol.multipart import REPLIES, parse_replies
 
 SILENCE_S = 2.0
 SILENCE_S_MAX = 30.0
@@ -65,7 +65,7 @@ class Request:
         As sent; sent again unchanged.
     deadline_s : float
         On the caller's clock.
-    crossed_lives : bool
+    crossed_restart : bool
         It was sent to more than one life of the coordinator, so an earlier send may have been carried out.
     finished_at_s : float or None
     on_finish : callable or None
@@ -81,7 +81,7 @@ class Request:
     silent_checks: int = 0
     resend_count: int = 0
     resend_at_s: float | None = None
-    crossed_lives: bool = False
+    crossed_restart: bool = False
     reply: Message | None = None
     error: PubSubError | None = None
     finished_at_s: float | None = None
@@ -197,7 +197,7 @@ class Connection:
         message = parse_message(frames)
         self.heard_at_s = now_s
         if message.op == REPLIES:
-            return _joined([self._receive_one(answer, now_s) for answer in taken_apart(message)])
+            return _joined([self._receive_one(answer, now_s) for answer in parse_replies(message)])
         return self._receive_one(message, now_s)
 
     def _receive_one(self, message: Message, now_s: float) -> Instructions:
@@ -313,14 +313,14 @@ class Connection:
             return NOTHING
         previous, self.hello = self.hello, message.header
         self.greeted_at_s = now_s
-        new_life = previous is not None and life_of(previous) != life_of(message.header)
+        new_life = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
         new_place = new_life or self._greeting_new_socket
         self._greeting_new_socket = False
         instructions = Instructions()
         if new_place:
             self._listen_again(instructions)
         for request in self._pending.values():
-            request.crossed_lives |= new_life
+            request.crossed_restart |= new_life
             waits_on_purpose = request.resend_at_s is not None and not new_place
             again = request.silent_checks >= 2 and request.resend_count < RESENDS_MAX
             if not waits_on_purpose and (new_place or again):

@@ -16,7 +16,7 @@ def hello_frames(client_id: str, request_id: str) -> list[Buffer]:
     )
 
 
-def life_of(hello: Mapping[str, Any]) -> tuple[Any, Any]:
+def incarnation_of(hello: Mapping[str, Any]) -> tuple[Any, Any]:
     """Return what identifies one run of one cluster's coordinator."""
     return hello.get("cluster_id"), hello.get("life")
 

@@ -11,12 +11,12 @@ from pubsub_cluster.client.transport.connection import NOTHING, Connection, Inst
 # A listener greets the cluster this often to notice that it was restarted.
 HEARTBEAT_S = 2.0
 # Silence after a greeting that a listener is told of; the cluster answers at once.
-SILENCE_TOLD_S = HEARTBEAT_S
+SILENCE_REPORTED_S = HEARTBEAT_S
 # A greeting counts from its answer, which comes a little later: who looks in time must not find it too early.
-GREETED_SHARE = 0.75  # of `HEARTBEAT_S`
+HEARTBEAT_FRACTION = 0.75  # of `HEARTBEAT_S`
 
 
-class Watch:
+class HeartbeatMonitor:
     """Looks after one listener; a pure state machine, like the connection.
 
     Parameters
@@ -45,7 +45,7 @@ class Watch:
         self._on_return = on_return
         self._looked_s = -math.inf
         self._asked_s = math.inf  # when the cluster was greeted first since it was heard
-        self._told = False
+        self._reported = False
 
     def look(self, now_s: float) -> Instructions:
         """Return what to do; to be called at least every `HEARTBEAT_S` while somebody waits.
@@ -64,8 +64,8 @@ class Watch:
         is_heard = (self._connection.heard_at_s or 0.0) >= self._asked_s
         if is_back or is_heard:
             self._asked_s = math.inf
-        if is_heard and self._told:
-            self._told = False
+        if is_heard and self._reported:
+            self._reported = False
             if self._on_return is not None:
                 self._on_return()
         self._looked_s = now_s
@@ -73,14 +73,14 @@ class Watch:
             now_s - self._asked_s
         )  # below zero while no greeting is out: nothing to hear is no sign then
         if self._on_silence is not None:
-            if silence_s >= SILENCE_TOLD_S and not self._told:
-                self._told = True
+            if silence_s >= SILENCE_REPORTED_S and not self._reported:
+                self._reported = True
                 self._on_silence()
         elif silence_s >= self._timeout_s:
             self._looked_s = -math.inf  # whoever waits once more waits as long again
             raise self._connection.no_reply(f"nothing was heard while listening for `{self._key[0]}`")
         if (
-            now_s - self._connection.greeted_at_s < GREETED_SHARE * HEARTBEAT_S
+            now_s - self._connection.greeted_at_s < HEARTBEAT_FRACTION * HEARTBEAT_S
         ):  # nothing else that is answered counts
             return NOTHING
         self._asked_s = min(self._asked_s, now_s)

@@ -26,7 +26,7 @@ from pubsub_cluster.protocol.paths import records_endpoint
 
 MESSAGES_QUEUED_MAX = 1_000
 MESSAGES_PER_TURN_MAX = 1_024
-WAYS = ("auto", "pubsub", "unicast")
+DELIVERY_MODES = ("auto", "pubsub", "unicast")
 """How a client is notified: as is cheapest here, by records as messages, or only by pushes."""
 _WAKE = b"w"
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
@@ -38,7 +38,7 @@ def reached_from(endpoint: str, facts: Mapping[str, Any]) -> Mapping[str, Any]:
     return {**facts, "endpoint": records_endpoint(endpoint)} if endpoint.startswith("tcp://") else facts
 
 
-class RecordReader:
+class MulticastReader:
     """The records of one cluster's life.
 
     Parameters

@@ -16,7 +16,7 @@ HELD_MAX = 10_000
 """Notifications that wait for earlier ones; with more, the gap is given up."""
 
 
-class Ordering:
+class ReorderBuffer:
     """The order of the notifications of one owner.
 
     Attributes

@@ -14,7 +14,7 @@ from typing import Any
 
 import zmq
 
-from pubsub_cluster.client.transport.multicast_reader import RecordReader
+from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.multicast import Record
@@ -59,7 +59,7 @@ class Transport:
             self._context.term()
             raise
         self.unsent_count = 0
-        self.records: RecordReader | None = None
+        self.records: MulticastReader | None = None
         self._both: select.epoll | None = None
 
     def open_records(self, facts: Mapping[str, Any], way: str) -> bool:
@@ -75,7 +75,7 @@ class Transport:
         if self.records is not None and self.records.facts == facts:
             return False
         self._close_records()
-        self.records = RecordReader(self._context, facts, way)
+        self.records = MulticastReader(self._context, facts, way)
         self._watch_both()
         return True
 

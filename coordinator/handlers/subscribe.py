@@ -15,7 +15,7 @@ from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
-from pubsub_cluster.protocol.messages import RETAINED_TOLD, Message, Op
+from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 
 NOT_KEPT = ("store_failed", "cluster_error")  # such an answer may differ next time
 
@@ -55,7 +55,7 @@ class ChangeHandler:
             return None
         try:
             items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
-            self.desk.submit(identity, key, op, items, message.header.get("retained", RETAINED_TOLD))
+            self.desk.submit(identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT))
         except Exception:
             self.window.finish(key, Reply({}), keep=False)  # not in progress any more
             raise

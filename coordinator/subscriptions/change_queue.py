@@ -33,7 +33,7 @@ from pubsub_cluster.language.errors import (
     StoreError,
     UnknownIdError,
 )
-from pubsub_cluster.protocol.messages import RETAINED_TOLD_MAX, Op
+from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
 from pubsub_cluster.shm.files.change_groups import Change
 
 SLICE_S = 0.0025  # of work: others wait for a bulk load so long, and about as long until it is in force
@@ -128,11 +128,11 @@ class ChangeQueue:
         BusyError
             Too many requests wait already, of this connection or of all.
         """
-        if type(told_max) is not int or not 0 <= told_max <= RETAINED_TOLD_MAX:
+        if type(told_max) is not int or not 0 <= told_max <= RETAINED_PER_REPLY_MAX:
             raise ProtocolError(
                 "`retained` is the number of retained events that each new subscription is told",
                 seen=told_max,
-                limit=f"0 to {RETAINED_TOLD_MAX}",
+                limit=f"0 to {RETAINED_PER_REPLY_MAX}",
             )
         if not isinstance(items, list):
             raise ProtocolError("the items of a change are a JSON list", seen=type(items).__name__)

@@ -37,10 +37,10 @@ from pubsub_cluster.protocol.messages import (
 )
 from pubsub_cluster.protocol.multipart import (
     REPLIES,
+    REPLIES_SIZE_BYTES_MAX,
     REQUESTS_SIZE_BYTES_MAX,
-    TOGETHER_SIZE_BYTES_MAX,
+    multipart_frames,
     parse_requests,
-    together,
 )
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -119,13 +119,13 @@ class Frontend:
         for identity, frames in answers:
             if identity in self._together:
                 size_bytes = sum(map(len, frames))
-                if size_bytes <= room.get(identity, TOGETHER_SIZE_BYTES_MAX):
-                    room[identity] = room.get(identity, TOGETHER_SIZE_BYTES_MAX) - size_bytes
+                if size_bytes <= room.get(identity, REPLIES_SIZE_BYTES_MAX):
+                    room[identity] = room.get(identity, REPLIES_SIZE_BYTES_MAX) - size_bytes
                     shared.setdefault(identity, []).append(frames)
                     continue
             self.send(identity, frames)
         for identity, several in shared.items():
-            self.send(identity, together(REPLIES, several) if len(several) > 1 else several[0])
+            self.send(identity, multipart_frames(REPLIES, several) if len(several) > 1 else several[0])
 
     @fault_point("client.send")
     def offer(self, identity: bytes, frames: Sequence[Buffer]) -> bool:

@@ -34,11 +34,11 @@ PLAIN_CONSTANTS: Final = frozenset({str, int, float, bool})
 _Key: TypeAlias = tuple[str, str, type, Any]
 
 
-class _Unusual(Exception):
+class _Fallback(Exception):
     """Take the long way."""
 
 
-class Compiler:
+class JsonCompiler:
     """Compiles JSON expressions under one schema and its limits; not for several threads.
 
     Parameters
@@ -66,15 +66,15 @@ class Compiler:
         try:
             root = self._node(obj, False, self._limits.nesting_depth_max, predicates)
             if self._nodes_left <= 0:
-                raise _Unusual
-        except (_Unusual, PubSubError):
+                raise _Fallback
+        except (_Fallback, PubSubError):
             return normalise(expression_from_json(obj, self._limits), self._schema, self._limits)
         return predicates.normal_form(root)
 
     def _node(self, obj: Any, negated: bool, depth_left: int, predicates: Predicates) -> Node:
         self._nodes_left -= 1
         if type(obj) is not dict or depth_left <= 0 or self._nodes_left <= 0:
-            raise _Unusual
+            raise _Fallback
         if "op" in obj:
             literal = self._literal(obj)
             if literal is None:
@@ -83,12 +83,12 @@ class Compiler:
             found = predicates.found
             return 2 * found.setdefault(predicate, len(found)) + (predicate_negated is not negated)
         if len(obj) != 1:
-            raise _Unusual
+            raise _Fallback
         ((connective, body),) = obj.items()
         if connective == "not":
             return self._node(body, not negated, depth_left - 1, predicates)
         if (connective != "and" and connective != "or") or type(body) is not list:
-            raise _Unusual
+            raise _Fallback
         children = [self._node(child, negated, depth_left - 1, predicates) for child in body]
         return joined((connective == "and") is not negated, children)
 
@@ -105,7 +105,7 @@ class Compiler:
             self._literals[key] = literal
             return literal
         if type(value) is dict:
-            raise _Unusual  # a tag may stand for any number of members
+            raise _Fallback  # a tag may stand for any number of members
         if type(value) is list:
             self._nodes_left -= len(value)
         return self._read(obj)

@@ -94,7 +94,7 @@ class Conjunction(msgspec.Struct, frozen=True, gc=False):
         return NormalForm(predicates, (tuple(range(0, 2 * len(predicates), 2)),))
 
 
-class Conjunctions:
+class ConjunctionCompiler:
     """Reads conjunctions under one schema and its limits; not for several threads.
 
     Parameters

@@ -82,7 +82,7 @@ _NEVER = 1 << 40
 
 
 @dataclass(frozen=True, slots=True)
-class Near(Generic[T]):
+class NearMiss(Generic[T]):
     """A subscription that missed an event, and by how many predicates."""
 
     subscription: T
@@ -94,7 +94,7 @@ def nearest(
     values: Values,
     count: int,
     schema: Schema = EMPTY_SCHEMA,
-) -> list[Near[T]]:
+) -> list[NearMiss[T]]:
     """Return the subscriptions that missed an event by the fewest predicates, the nearest first.
 
     Parameters
@@ -117,7 +117,7 @@ def nearest(
         if len(best) == count and best[0][0] == -1:
             break  # nearer than by one predicate is none
     best.sort(key=lambda entry: (-entry[0], -entry[1]))
-    return [Near(name, explain(expression, values, schema)) for _, _, name, expression in best]
+    return [NearMiss(name, explain(expression, values, schema)) for _, _, name, expression in best]
 
 
 def miss_count(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEMA) -> int:

@@ -25,7 +25,7 @@ from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, Value,
 from pubsub_cluster.language.schema.declarations import check_keys, flag
 
 EVENT_TYPE: Final = "event_type"
-TYPES_TOLD_MAX: Final = 20
+TYPES_SHOWN_MAX: Final = 20
 _VIEWS_MAX: Final = 4_096
 
 
@@ -146,7 +146,7 @@ class EventTypes:
         return found
 
     def _made_view(self, names: tuple[str, ...]) -> View:
-        known = list(self._by_name)[:TYPES_TOLD_MAX]
+        known = list(self._by_name)[:TYPES_SHOWN_MAX]
         if not names:
             raise EventError(
                 f"the event does not say its type: `{EVENT_TYPE}` is missing",

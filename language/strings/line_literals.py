@@ -21,7 +21,7 @@ import re2
 
 from pubsub_cluster.language.expression import Atom, Operator
 
-SIEVE_MEMORY_BYTES_MAX = 16 << 20
+PREFILTER_MEMORY_BYTES_MAX = 16 << 20
 _LITERAL_OPERATORS = frozenset(
     {Operator.EQ, Operator.IN, Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.LIKE}
 )
@@ -35,7 +35,7 @@ _ESCAPE_LITERALS = (*(f"\\u00{digit}" for digit in "234567"), "\\u017f", "\\u212
 LineTest = Callable[[bytes], bool]
 
 
-def line_sieve(atoms: Iterable[Atom]) -> LineTest | None:
+def compile_line_filter(atoms: Iterable[Atom]) -> LineTest | None:
     """Return a test that is true for every JSON line on whose event one of the predicates may hold.
 
     Parameters
@@ -54,17 +54,17 @@ def line_sieve(atoms: Iterable[Atom]) -> LineTest | None:
     if not needed:
         return lambda line: False
     options = re2.Options()
-    options.max_mem = SIEVE_MEMORY_BYTES_MAX
+    options.max_mem = PREFILTER_MEMORY_BYTES_MAX
     pattern = "|".join(re2.escape(run) for run in needed)
     search = re2.compile(f"(?i:{pattern})|{_ESCAPES}", options).search
     return lambda line: search(line) is not None
 
 
 def line_literals(atoms: Iterable[Atom]) -> list[bytes] | None:
-    """Return literals of which a line holds one, in some case, if `line_sieve` lets it pass.
+    """Return lower-case ASCII literals, one of which occurs in every line that the filter passes.
 
-    Unless the line has U+017F or U+212A, which fold to ASCII letters.
-    In lower case, ASCII. None where `line_sieve` has no test; none of them where it lets nothing pass.
+    Case is ignored. Lines with U+017F or U+212A, which fold to ASCII letters, are the exception. The result
+    is None if `compile_line_filter` has no test, and empty if it passes nothing.
     """
     runs = _runs(atoms)
     if not runs:

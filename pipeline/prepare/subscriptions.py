@@ -29,7 +29,7 @@ from pubsub_cluster.language.subscription import (
 )
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.language.timestamps import parse_instant
+from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.row_positions import absolute
@@ -166,7 +166,7 @@ class SubscriptionPreparer:
         item |= {name: value for name, value in row.items() if name != "expr" and value is not None}
         for name in ("valid_from", "valid_until"):
             if isinstance(item.get(name), str):
-                item[name] = parse_instant(f"`{name}`", item[name])
+                item[name] = parse_timestamp(f"`{name}`", item[name])
         if isinstance(item.get("metadata"), str):
             item["metadata"] = _metadata(item["metadata"])
         if self._owner is not None:

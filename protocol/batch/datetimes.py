@@ -17,7 +17,7 @@ _SHORTER_PER_US = {"ns": 10**3, "ps": 10**6, "fs": 10**9, "as": 10**12}
 _YEARS_MAX = 10**12
 
 
-def instants_of(
+def timestamps_of(
     array: npt.NDArray[np.datetime64], valid: npt.NDArray[np.bool_]
 ) -> npt.NDArray[np.int64] | list[object]:
     """Return microseconds since the epoch, rounded down.

@@ -96,14 +96,17 @@ def events_as_json(
     """
     if header["format"] == "columns":
         views = column_views(header, buffers) if views is None else views
-        return [msgspec.json.encode(_spelt(_event_of_columns(views, event_idx))) for event_idx in event_idxs]
+        return [
+            msgspec.json.encode(_tag_infinities(_event_of_columns(views, event_idx)))
+            for event_idx in event_idxs
+        ]
     offsets = np.frombuffer(buffers[0], dtype="<i8")
     data = memoryview(buffers[1])
     documents = [bytes(data[offsets[event_idx] : offsets[event_idx + 1]]) for event_idx in event_idxs]
     if header["format"] == "json":
         return [repair_json(one.rstrip()) for one in documents]  # strict decoders refuse a lone surrogate
     decode = DECODERS["msgpack"]
-    return [msgspec.json.encode(_spelt(decode(document))) for document in documents]
+    return [msgspec.json.encode(_tag_infinities(decode(document))) for document in documents]
 
 
 def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[ColumnView]:
@@ -131,12 +134,12 @@ def _values_of_event(view: ColumnView, event_idx: int) -> list[Any]:
     return [bool(value) for value in values] if view.type == "bool" else values
 
 
-def _spelt(value: Any) -> Any:
+def _tag_infinities(value: Any) -> Any:
     """Return `value` with infinities spelt as tagged objects; events that were accepted are not deep."""
     if isinstance(value, float):
         return {"$float": "inf" if value > 0 else "-inf"} if math.isinf(value) else value
     if isinstance(value, dict):
-        return {name: _spelt(inner) for name, inner in value.items()}
+        return {name: _tag_infinities(inner) for name, inner in value.items()}
     if isinstance(value, list):
-        return [_spelt(inner) for inner in value]
+        return [_tag_infinities(inner) for inner in value]
     return value

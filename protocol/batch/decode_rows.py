@@ -101,7 +101,7 @@ def transpose_events(
     """
     refused = {} if refused is None else refused
     entry_count_max = reader.limits.event_values_max
-    columns, special = _deal(events, entry_count_max, refused)
+    columns, special = _to_columns(events, entry_count_max, refused)
     if any([column.expand() for column in columns.values()]):
         entry_count = Counter(chain.from_iterable(column.event_idxs for column in columns.values()))
         special.update(event_idx for event_idx, count in entry_count.items() if count > entry_count_max)
@@ -274,7 +274,7 @@ class _Adders(dict[str, tuple[Callable[[int], None], Callable[[Any], None]]]):
         return adders
 
 
-def _deal(
+def _to_columns(
     events: Sequence[Any], entry_count_max: int, refused: Mapping[int, EventError]
 ) -> tuple[_Columns, set[int]]:
     """Deal the entries of all flat-looking events to columns; return the others' indices as well."""

@@ -88,7 +88,7 @@ def dense_columns(columns: dict[Any, Any], size_bytes_max: int) -> DenseColumns 
     return DenseColumns(event_count, *texts, block)
 
 
-def stacked_columns(batches: Sequence[Any], size_bytes_max: int) -> DenseColumns | None:
+def coalesced_columns(batches: Sequence[Any], size_bytes_max: int) -> DenseColumns | None:
     """Return batches of the same columns of integers as one batch, the events of each behind the last one's.
 
     Parameters
@@ -133,9 +133,9 @@ def _narrow(
 
     `rows` are the columns of one batch or of several, with so many events together.
     """
-    lately = _settled_lately(names)
+    lately = _last_width(names)
     block, fitting = _block_of(names, rows, event_count, lately)
-    taken = _settled(names, fitting)
+    taken = _choose_width(names, fitting)
     if taken != lately:
         block, _ = _block_of(names, rows, event_count, taken)
     name, dtype = _SIGNED[taken]
@@ -150,13 +150,15 @@ def _block_of(
     dtype = _SIGNED[fitting][1]
     filled = -(event_count * dtype.itemsize) % _ITEM_BYTES // dtype.itemsize
     size_bytes = len(names) * (event_count + filled) * dtype.itemsize
-    block = _room("block", -(-size_bytes // _ITEM_BYTES)).view(dtype)[: len(names) * (event_count + filled)]
+    block = _scratch("block", -(-size_bytes // _ITEM_BYTES)).view(dtype)[
+        : len(names) * (event_count + filled)
+    ]
     block = block.reshape(len(names), event_count + filled)
     block[:, event_count:] = 0
     first, needed = 0, 0
     for values in rows:  # one batch after the other, in memory that stays near
         stop = first + len(values[0])
-        wide = np.concatenate(values, out=_room("wide", (stop - first) * len(names)))
+        wide = np.concatenate(values, out=_scratch("wide", (stop - first) * len(names)))
         needed = max(needed, _narrowest(wide))
         np.copyto(block[:, first:stop], wide.reshape(len(names), stop - first), casting="unsafe")
         first = stop
@@ -173,13 +175,13 @@ def _narrowest(wide: npt.NDArray[np.int64]) -> int:
     return (bits > 8) + (bits > 16) + (bits > 32)
 
 
-def _settled_lately(names: tuple[Any, ...]) -> int:
+def _last_width(names: tuple[Any, ...]) -> int:
     """Return the type that was taken for such columns last, a number in `_SIGNED`."""
     known: dict[Any, tuple[int, int]] = _kept.__dict__.setdefault("types", {})
     return known.get(names, (0, 0))[0]
 
 
-def _settled(names: tuple[Any, ...], fitting: int) -> int:
+def _choose_width(names: tuple[Any, ...], fitting: int) -> int:
     """Return the type to take, a number in `_SIGNED`, where `fitting` is the narrowest for this batch."""
     known: dict[Any, tuple[int, int]] = _kept.__dict__.setdefault("types", {})
     taken, unneeded = known.get(names, (0, 0))
@@ -191,7 +193,7 @@ def _settled(names: tuple[Any, ...], fitting: int) -> int:
     return taken
 
 
-def _room(use: str, count: int) -> npt.NDArray[np.int64]:
+def _scratch(use: str, count: int) -> npt.NDArray[np.int64]:
     """Return an int64[count] that this thread keeps for a use: new memory costs more than to fill it."""
     kept: npt.NDArray[np.int64] | None = getattr(_kept, use, None)
     if kept is None or len(kept) < count:

@@ -34,7 +34,7 @@ from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.protocol.batch.datetimes import instants_of
+from pubsub_cluster.protocol.batch.datetimes import timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
 from pubsub_cluster.protocol.batch.from_pandas import (
     columns_of_pandas,
@@ -260,7 +260,7 @@ class _Column(NamedTuple):
         if array.dtype.kind == "M":
             known = ~np.isnat(array)
             valid = known if valid is None else valid & known
-            instants = instants_of(array, valid)
+            instants = timestamps_of(array, valid)
             if isinstance(instants, list):
                 return cls(instants, None)
             array = instants

@@ -59,7 +59,7 @@ Matcher = Callable[[list[Event]], Answer]
 """Matches a batch of events; positions are those of the rules that it was made with."""
 
 
-class Found(NamedTuple):
+class LineMatch(NamedTuple):
     """A line with detections.
 
     Attributes
@@ -74,7 +74,7 @@ class Found(NamedTuple):
     rules: tuple[int, ...]
 
 
-class Tally:
+class LineCounts:
     """What was read so far.
 
     Attributes
@@ -186,7 +186,7 @@ class EventForm:
         return {name: found[0] if len(found) == 1 else list(found) for name, found in flat.items()}
 
 
-class _Unusual(NamedTuple):
+class _DecodedLine(NamedTuple):
     """A line that was decoded: its event, whether that has been made flat, and its class."""
 
     event: Event
@@ -219,7 +219,7 @@ class Detector:
         form: EventForm,
         limits: Limits = DEFAULT_LIMITS,
     ) -> None:
-        self.tally = Tally()
+        self.tally = LineCounts()
         self._projection = Projection(expressions, form.values, form.sources())
         self._roots = self._projection.roots.union(form.renamed, *map(roots_of, form.renamed))
         self._projector = LineProjector(
@@ -233,12 +233,12 @@ class Detector:
         self._older: dict[bytes, tuple[int, ...]] = {}
         self._lists: dict[tuple[int, ...], tuple[int, ...]] = {}
 
-    def matches_of(self, block: Block) -> Iterator[Found]:
+    def matches_of(self, block: Block) -> Iterator[LineMatch]:
         """Return the lines of a block that some rule holds on, in order; every line is looked at."""
         lines = block.lines
         sources, bounds, text = self._projector.project(lines)
         keys: list[bytes | PubSubError | None] = [None] * len(lines)
-        unusual: dict[int, _Unusual] = {}
+        unusual: dict[int, _DecodedLine] = {}
         for i in [i for i, source in enumerate(sources) if source is None]:
             try:
                 read = self._read(lines[i])
@@ -274,7 +274,7 @@ class Detector:
             if isinstance(key, PubSubError):
                 self._refuse(block.file, number, key)
             elif rules := found.get(key):
-                yield Found(number, rules)
+                yield LineMatch(number, rules)
             elif key in refused:
                 self.tally.event_count -= 1
                 self._refuse(block.file, number, refused[key])
@@ -285,7 +285,7 @@ class Detector:
         assert read is not None
         return read.source
 
-    def _read(self, line: bytes) -> _Unusual | None:
+    def _read(self, line: bytes) -> _DecodedLine | None:
         """Decode a line; None for a blank one."""
         event = parse_line(line)
         if event is None:
@@ -294,7 +294,7 @@ class Detector:
         if is_flat:
             event = self._form.flattened(event)
         gate_values = list(map(event.get, self._projection.gate_attributes))
-        return _Unusual(event, is_flat, self._projection.class_of(gate_values))
+        return _DecodedLine(event, is_flat, self._projection.class_of(gate_values))
 
     def _plain_key(
         self, text: bytes, found: dict[bytes, tuple[int, ...]], fresh: dict[bytes, Event]
@@ -310,7 +310,7 @@ class Detector:
 
     def _key(
         self,
-        read: _Unusual,
+        read: _DecodedLine,
         is_whole: bool,
         found: dict[bytes, tuple[int, ...]],
         fresh: dict[bytes, Event],

@@ -24,7 +24,7 @@ import orjson
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
-from pubsub_cluster.language.strings.line_literals import line_literals, line_sieve
+from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
 from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LineSieve
 
 GATE_ATTRIBUTES_MAX = 3
@@ -37,7 +37,7 @@ _GATE_OPERATORS = frozenset({Operator.EQ, Operator.IN})
 Read = Callable[[Mapping[str, Any]], Values]
 
 
-class AnywhereTest:
+class AnyAttributeFilter:
     """Whether a predicate on any attribute may hold on the event of a line; then all of it counts.
 
     Parameters
@@ -47,7 +47,7 @@ class AnywhereTest:
     """
 
     def __init__(self, atoms: Sequence[Atom]) -> None:
-        self._test = line_sieve(atoms)
+        self._test = compile_line_filter(atoms)
         literals = line_literals(atoms)
         is_useful = literals and min(map(len, literals)) >= LITERAL_BYTES_MIN
         self._sieve = LineSieve(literals) if literals and is_useful else None
@@ -70,13 +70,13 @@ class SourceClass(NamedTuple):
         Positions of the rules that may hold.
     fields : tuple of str
         Attributes that matches depend on, those of the gates first.
-    anywhere : AnywhereTest
+    anywhere : AnyAttributeFilter
         Of the predicates on any attribute.
     """
 
     candidates: tuple[int, ...]
     fields: tuple[str, ...]
-    anywhere: AnywhereTest
+    anywhere: AnyAttributeFilter
 
 
 class Projection:
@@ -122,7 +122,7 @@ class Projection:
         self.fields = (*self.gate_attributes, *sorted(read_names.difference(self.gate_attributes)))
         self.roots = frozenset(root for name in read_names for root in roots_of(name))
         self._classes: dict[bytes, SourceClass] = {}
-        self._tests: dict[tuple[Atom, ...], AnywhereTest] = {}
+        self._tests: dict[tuple[Atom, ...], AnyAttributeFilter] = {}
 
     def class_of(self, gate_values: Sequence[Any]) -> SourceClass:
         """Return the class of an event.
@@ -155,16 +155,16 @@ class Projection:
         fields = (*self.gate_attributes, *sorted(read.difference(self.gate_attributes)))
         return SourceClass(tuple(candidates), fields, self._anywhere(tuple(anywhere)))
 
-    def _anywhere(self, atoms: tuple[Atom, ...]) -> AnywhereTest:
+    def _anywhere(self, atoms: tuple[Atom, ...]) -> AnyAttributeFilter:
         found = self._tests.get(atoms)
         if found is None:
-            found = self._tests[atoms] = AnywhereTest(atoms)
+            found = self._tests[atoms] = AnyAttributeFilter(atoms)
         return found
 
 
 def lines_to_take_whole(lines: Sequence[bytes], sources: Sequence[SourceClass | None]) -> set[int]:
     """Return the lines on which a predicate on any attribute may hold, of those with candidates."""
-    by_test: dict[AnywhereTest, list[int]] = {}
+    by_test: dict[AnyAttributeFilter, list[int]] = {}
     for i, source in enumerate(sources):
         if source is not None and source.candidates:
             by_test.setdefault(source.anywhere, []).append(i)

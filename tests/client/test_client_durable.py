@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.client import durable
-from pubsub_cluster.client.durable import DurableListener, Receipts
+from pubsub_cluster.client.durable import AckTracker, DurableListener
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.language.errors import ClusterError
 
@@ -109,7 +109,7 @@ def test_a_repeat_alone_is_acknowledged_too() -> None:
 
 def test_keys_are_remembered_within_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(durable, "KEYS_MAX", 2)
-    receipts = Receipts(10)
+    receipts = AckTracker(10)
     receipts.begin(1, 1)
     heard = [receipts.hear(notification(n, name)) for n, name in enumerate(["a", "b", "c", "a"], start=1)]
     assert all(one is not None for one in heard), "the oldest key was forgotten"
@@ -126,7 +126,7 @@ def test_a_gap_is_a_loss_and_is_told() -> None:
 
 
 def test_what_was_on_its_way_to_a_listener_before_is_no_gap() -> None:
-    receipts = Receipts(4)
+    receipts = AckTracker(4)
     assert receipts.hear(notification(7)) is None
     receipts.begin(5, 7)
     first = receipts.hear(notification(7))
@@ -183,7 +183,7 @@ def test_a_function_acknowledges_by_returning_and_what_it_raises_at_comes_again(
     window=st.integers(1, 5),
 )
 def test_nothing_is_acknowledged_that_was_not_dealt_with(steps: list[str], window: int) -> None:
-    receipts = Receipts(window)
+    receipts = AckTracker(window)
     receipts.begin(1, 1)
     sent = dealt = said = 0
     for step in steps:
@@ -192,7 +192,7 @@ def test_nothing_is_acknowledged_that_was_not_dealt_with(steps: list[str], windo
             receipts.hear(notification(sent))
         elif step == "deal" and dealt < sent:
             dealt += 1
-            receipts.dealt_with(dealt)
+            receipts.mark_processed(dealt)
         elif step in ("due", "rest"):
             due = receipts.due(step == "rest")
             if due is not None:

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.client.transport.ordering import HELD_MAX, Ordering
+from pubsub_cluster.client.transport.ordering import HELD_MAX, ReorderBuffer
 
 WAIT_S = 1.0
 
@@ -25,7 +25,7 @@ def places(ready: list[Notification]) -> list[tuple[int, int]]:
 def test_each_is_given_once_in_order_and_every_gap_is_counted(
     arrivals: list[tuple[int, float]], has_begun: bool, asks_first: bool
 ) -> None:
-    ordering, now_s = Ordering(WAIT_S), 0.0
+    ordering, now_s = ReorderBuffer(WAIT_S), 0.0
     if has_begun:
         ordering.begin("life", 0)
     given_out: list[Notification] = []
@@ -49,14 +49,14 @@ def test_each_is_given_once_in_order_and_every_gap_is_counted(
 
 
 def test_without_waiting_a_gap_is_a_loss_at_once() -> None:
-    ordering = Ordering()
+    ordering = ReorderBuffer()
     ordering.begin("life", 3)
     assert places(ordering.take(notification(5), 0.0)) == [(5, 2)]
     assert places(ordering.take(notification(4), 0.0)) == [] and ordering.repeated_count == 1
 
 
 def test_a_gap_is_waited_out() -> None:
-    ordering = Ordering(WAIT_S)
+    ordering = ReorderBuffer(WAIT_S)
     ordering.begin("life", 0)
     assert ordering.take(notification(2), 0.0) == [] and ordering.wake_at_s == WAIT_S
     assert places(ordering.take(notification(0), 0.5)) == [(0, 0)]
@@ -66,7 +66,7 @@ def test_a_gap_is_waited_out() -> None:
 
 
 def test_who_went_on_counting_meanwhile_tells_what_was_missed() -> None:
-    ordering = Ordering(WAIT_S)
+    ordering = ReorderBuffer(WAIT_S)
     ordering.begin("life", 0)
     ordering.take(notification(0), 0.0)
     assert ordering.take(notification(2), 0.0) == []
@@ -75,7 +75,7 @@ def test_who_went_on_counting_meanwhile_tells_what_was_missed() -> None:
 
 
 def test_another_life_counts_anew() -> None:
-    ordering = Ordering(WAIT_S)
+    ordering = ReorderBuffer(WAIT_S)
     ordering.begin("life", 7)
     assert ordering.take(notification(9), 0.0) == []
     assert places(ordering.begin("another", 0)) == [(9, 2)]
@@ -83,7 +83,7 @@ def test_another_life_counts_anew() -> None:
 
 
 def test_so_much_is_held_at_most() -> None:
-    ordering = Ordering(WAIT_S)
+    ordering = ReorderBuffer(WAIT_S)
     ordering.begin("life", 0)
     for sequence in range(1, HELD_MAX + 1):
         assert ordering.take(notification(sequence), 0.0) == []

@@ -9,7 +9,12 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, STACK_VALUES_MAX, Ways, publish_list
+from pubsub_cluster.client.batches.coalescing import (
+    COALESCED_VALUES_MAX,
+    PARTS_IN_FLIGHT,
+    BatchPublisher,
+    publish_list,
+)
 from pubsub_cluster.client.batches.encoding import Batch, Publication
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.protocol.messages import Answer, Message
@@ -57,7 +62,7 @@ def test_no_more_are_on_their_way_than_may_be(in_flight: int, count: int, is_sta
 
     async def publish() -> list[int]:
         batches = [{"x": np.zeros(EVENTS, np.int64)}] * count
-        ways = Ways(alone, stacked, None)  # type: ignore[arg-type]
+        ways = BatchPublisher(alone, stacked, None)  # type: ignore[arg-type]
         return [one.match_count async for one in publish_list(session, batches, in_flight, ways)]  # type: ignore[arg-type]
 
     session = Session()
@@ -65,4 +70,4 @@ def test_no_more_are_on_their_way_than_may_be(in_flight: int, count: int, is_sta
     at_once = in_flight // PARTS_IN_FLIGHT
     assert min(count, in_flight - at_once) <= session.most <= in_flight
     assert session.requests == (-(-count // at_once) if is_stacked else count)
-    assert session.unanswered == 0 and EVENTS * count < STACK_VALUES_MAX
+    assert session.unanswered == 0 and EVENTS * count < COALESCED_VALUES_MAX

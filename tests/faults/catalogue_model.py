@@ -99,7 +99,7 @@ class Answer:
     offsets: npt.NDArray[np.int64]
     handles: npt.NDArray[np.uint64]
     ids: list[str]
-    crossed_lives: bool
+    crossed_restart: bool
 
 
 @dataclass
@@ -273,7 +273,7 @@ class OwnerRows(NamedTuple):
     """What is remembered of an answer for the notifications of one owner: its ids by event of the batch."""
 
     events: npt.NDArray[np.int64]
-    crossed_lives: bool
+    crossed_restart: bool
     ids: dict[int, set[str]]
 
 
@@ -284,4 +284,4 @@ def rows_of_owner(answer: Answer, owner: str) -> OwnerRows:
     for event_idx, name in zip(event_of, answer.ids, strict=True):
         if owner_of(name) == owner:
             found.setdefault(event_idx, set()).add(sys.intern(name))
-    return OwnerRows(answer.events, answer.crossed_lives, found)
+    return OwnerRows(answer.events, answer.crossed_restart, found)

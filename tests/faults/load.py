@@ -217,8 +217,8 @@ class Load:
             return
         if sent.valid_until is not None:
             self.retained.answered(client.publisher, sent.batch_id)
-        answer = self._answered(client, sent, matches, sent.pending._request.crossed_lives or again)
-        self.count("batches sent to two lives", sent.pending._request.crossed_lives)
+        answer = self._answered(client, sent, matches, sent.pending._request.crossed_restart or again)
+        self.count("batches sent to two lives", sent.pending._request.crossed_restart)
         with self._lock:
             self._owner_rows[client.publisher, sent.batch_id] = rows_of_owner(answer, LISTENED_OWNER)
             if len(self._owner_rows) > ANSWERS_REMEMBERED:
@@ -226,7 +226,7 @@ class Load:
         if again:
             self._publish_again(client, sent, answer)
 
-    def _answered(self, client: Client, sent: _Sent, matches: Matches, crossed_lives: bool) -> Answer:
+    def _answered(self, client: Client, sent: _Sent, matches: Matches, crossed_restart: bool) -> Answer:
         if matches.refused:
             self.model.breach(f"batch {sent.batch_id}: events refused: {matches.refused}")
         self.model.saw(matches.version)
@@ -239,7 +239,7 @@ class Load:
             matches.offsets,
             matches.handles,
             matches.ids,
-            crossed_lives,
+            crossed_restart,
         )
         self._answers.append(answer)
         self.count("batches answered")
@@ -306,9 +306,9 @@ class Load:
             self.model.breach(f"{len(names)} changes had no answer in {PATIENCE_S} s: {error}")
             raise
         version = int(reply.header["version"])
-        self.count("changes sent to two lives", len(names) * request.crossed_lives)
+        self.count("changes sent to two lives", len(names) * request.crossed_restart)
         for name, one, change, result in zip(names, new, changes, results_of(reply, len(names)), strict=True):
-            if isinstance(result, PubSubError) and not _done_before(op, result, request.crossed_lives):
+            if isinstance(result, PubSubError) and not _done_before(op, result, request.crossed_restart):
                 self.model.breach(f"{op} of {name} was refused: {result}")
                 self.model.refused(name, change)
                 continue
@@ -396,17 +396,17 @@ class Load:
             is_repeat = self._heard[key] > 1
             self.counts["notifications repeated"] += is_repeat
             in_answer = name in known.ids.get(told.event_index, ())
-            if known.crossed_lives:
+            if known.crossed_restart:
                 if not in_answer and not self.model.may_match(name, int(known.events[told.event_index])):
                     self.model.breach(f"notification {key} can never have been right")
             elif is_repeat or not in_answer:
                 self.model.breach(f"notification {key} is {'a repeat' if is_repeat else 'wrong'}")
 
 
-def _done_before(op: Op, error: PubSubError, crossed_lives: bool) -> bool:
+def _done_before(op: Op, error: PubSubError, crossed_restart: bool) -> bool:
     """Say whether a refusal only means that the first attempt of a retried request succeeded."""
     told = {Op.SUBSCRIBE: DuplicateIdError, Op.UNSUBSCRIBE: UnknownIdError}.get(op)
-    return crossed_lives and told is not None and isinstance(error, told)
+    return crossed_restart and told is not None and isinstance(error, told)
 
 
 def _wait_for_cluster(client: Client) -> None:

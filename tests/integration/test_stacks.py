@@ -11,7 +11,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.client import AsyncClient, Client
-from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, STACK_VALUES_MAX
+from pubsub_cluster.client.batches.coalescing import COALESCED_VALUES_MAX, PARTS_IN_FLIGHT
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Attribute, Schema
@@ -112,7 +112,7 @@ def test_a_stack_that_is_too_much_is_taken_apart(client: Client) -> None:
 
 
 def test_stacks_have_a_size(client: Client) -> None:
-    event_count = STACK_VALUES_MAX // (3 * 300)
+    event_count = COALESCED_VALUES_MAX // (3 * 300)
     wide = {f"w{number}": np.zeros(event_count, np.int64) for number in range(300)}
     assert compare(client, [wide] * 8) == 4, "three and one, twice"
 

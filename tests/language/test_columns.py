@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values, payload_from_columns
 from pubsub_cluster.protocol.batch import dense as payload_dense
-from pubsub_cluster.protocol.batch.dense import dense_columns, stacked_columns
+from pubsub_cluster.protocol.batch.dense import coalesced_columns, dense_columns
 from pubsub_cluster.protocol.batch.text_columns import utf8_of_array
 from pubsub_cluster.protocol.messages import unpacked
 
@@ -244,14 +244,14 @@ def test_stacked_batches_are_one_with_the_events_of_all(
     payload_dense._kept.__dict__.clear()
     expected = dense_columns(together, 1 << 20)
     payload_dense._kept.__dict__.clear()
-    assert stacked_columns(batches, 1 << 20) == expected
-    assert stacked_columns(batches, 8 * len(types) * sum(counts) - 1) is None
+    assert coalesced_columns(batches, 1 << 20) == expected
+    assert coalesced_columns(batches, 8 * len(types) * sum(counts) - 1) is None
 
 
 def test_what_is_not_alike_is_not_stacked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(payload_dense, "NARROW_FROM_BYTES", 48)
     one = {"a": np.arange(2), "b": np.arange(2)}
-    assert stacked_columns([one, one], 1 << 20) is not None
+    assert coalesced_columns([one, one], 1 << 20) is not None
     others: list[Any] = [
         {"b": np.arange(2), "a": np.arange(2)},
         {"a": np.arange(2)},
@@ -266,9 +266,9 @@ def test_what_is_not_alike_is_not_stacked(monkeypatch: pytest.MonkeyPatch) -> No
         [{"a": 1, "b": 2}],
     ]
     for other in others:
-        assert stacked_columns([one, other], 1 << 20) is None
-        assert stacked_columns([other, one], 1 << 20) is None
-    assert stacked_columns([one], 1 << 20) is None, "too few for the narrowest type to be looked for"
+        assert coalesced_columns([one, other], 1 << 20) is None
+        assert coalesced_columns([other, one], 1 << 20) is None
+    assert coalesced_columns([one], 1 << 20) is None, "too few for the narrowest type to be looked for"
 
 
 def test_a_wider_type_is_kept_for_some_batches() -> None:

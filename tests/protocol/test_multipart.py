@@ -23,9 +23,9 @@ from pubsub_cluster.protocol.multipart import (
     REPLIES,
     REQUESTS,
     REQUESTS_MAX,
+    multipart_frames,
+    parse_replies,
     parse_requests,
-    taken_apart,
-    together,
 )
 
 buffers = st.lists(st.binary(max_size=20), max_size=3)
@@ -35,9 +35,9 @@ buffers = st.lists(st.binary(max_size=20), max_size=3)
 def test_answers_come_out_as_they_went_in(contents: list[list[bytes]]) -> None:
     answers = [reply_frames(f"r{i}", {"n": i}, content) for i, content in enumerate(contents)]
     answers.append(error_frames("bad", LimitError("too many")))
-    message = parse_message(together(REPLIES, answers))
+    message = parse_message(multipart_frames(REPLIES, answers))
     assert (message.op, message.request) == (REPLIES, "")
-    *good, bad = taken_apart(message)
+    *good, bad = parse_replies(message)
     assert [(one.op, one.request, one.header["n"]) for one in good] == [
         ("reply", f"r{i}", i) for i in range(len(contents))
     ]
@@ -72,13 +72,13 @@ GOOD = {"op": "reply", "request": "r"}
 def test_what_does_not_fit_is_refused(header: dict[str, Any], frames: list[bytes]) -> None:
     message = parse_message([MAGIC, orjson.dumps({"op": REPLIES, **header}), *frames])
     with pytest.raises(ProtocolError):
-        list(taken_apart(message))
+        list(parse_replies(message))
 
 
 @given(st.lists(buffers, min_size=1, max_size=5))
 def test_requests_come_out_as_they_went_in(contents: list[list[bytes]]) -> None:
     requests = [request_frames(Op.PUBLISH, f"r{i}", {"n": i}, content) for i, content in enumerate(contents)]
-    found = parse_requests(together(REQUESTS, requests))
+    found = parse_requests(multipart_frames(REQUESTS, requests))
     assert found is not None
     assert [[bytes(frame) for frame in one] for one in found] == requests
 

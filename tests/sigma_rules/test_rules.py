@@ -11,7 +11,7 @@ import pytest
 
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
-from pubsub_cluster.language.compiler.from_json import Compiler
+from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
@@ -184,5 +184,5 @@ def test_a_rule_whose_clauses_would_be_billions_is_loaded(tmp_path: Path) -> Non
     assert importer_says(rule, {"c": 1, "a3": 1}) and not importer_says(
         rule, {"c": "1", "a3": "X", "b3": "_Z"}
     )
-    form = Compiler().normal_form(expression_to_json(rule.expression))
+    form = JsonCompiler().normal_form(expression_to_json(rule.expression))
     assert form.clauses is None and len(form.predicates) < 250

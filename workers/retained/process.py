@@ -18,7 +18,7 @@ import msgspec
 import orjson
 import zmq
 
-from pubsub_cluster.language.compiler.from_json import Compiler
+from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
@@ -66,7 +66,7 @@ class Answering:
 
     def __init__(self, schema: Schema, limits: Limits, events: RetainedEvents) -> None:
         self._schema, self._limits = schema, limits
-        self._compiler = Compiler(schema, limits)
+        self._compiler = JsonCompiler(schema, limits)
         self._events = events
 
     def work(self, question: Question, until_s: float) -> None:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.client.transport.connection import NOTHING, RESENDS_MAX, Connection, Instructions, Request
-from pubsub_cluster.client.transport.heartbeat import GREETED_SHARE, HEARTBEAT_S, Watch
+from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_FRACTION, HEARTBEAT_S, HeartbeatMonitor
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, ReplyTimeoutError
 from pubsub_cluster.protocol.messages import Buffer, Op, error_frames, parse_message, reply_frames
 
@@ -63,7 +63,7 @@ def test_silence_makes_the_client_ask_before_it_sends_again() -> None:
     assert greet(connection, probe, "a", 2.1).send == [], "the cluster is there and works on it"
     probe = connection.tick(3 * SILENCE_S)
     assert greet(connection, probe, "a", 6.1).send == [request.frames], "but not for ever"
-    assert not request.crossed_lives
+    assert not request.crossed_restart
 
 
 def test_a_request_is_sent_again_a_bounded_number_of_times() -> None:
@@ -88,14 +88,14 @@ def test_another_life_gets_everything_again_at_once() -> None:
     again = greet(connection, connection.tick(SILENCE_S), "b", 2.1)
     assert ops(again) == ["listen", "ping", "ping"]
     assert again.send[1:] == [first.frames, second.frames]
-    assert first.crossed_lives and second.crossed_lives
+    assert first.crossed_restart and second.crossed_restart
 
 
 def test_a_listener_notices_another_life_however_much_is_answered() -> None:
     """Answers do not tell which life they are from: greetings do, and are due all the same."""
     connection = connected("a")
     connection.set_listening({"owner": "me"}, True)
-    watch = Watch(connection, ("me", None), 60.0, None)
+    watch = HeartbeatMonitor(connection, ("me", None), 60.0, None)
     greeted_at_s = []
     for step in range(1, 100):
         now_s = step / 10
@@ -105,14 +105,17 @@ def test_a_listener_notices_another_life_however_much_is_answered() -> None:
             greeted_at_s.append(now_s)
             again = greet(connection, due, "a" if now_s < 5.0 else "b", now_s)
             assert ops(again) == (["listen"] if len(greeted_at_s) == 4 else [])
-    assert greeted_at_s == [GREETED_SHARE * HEARTBEAT_S * turn for turn in range(1, 7)]
+    assert greeted_at_s == [HEARTBEAT_FRACTION * HEARTBEAT_S * turn for turn in range(1, 7)]
 
 
 @pytest.mark.parametrize("timeout_s", [0.5, HEARTBEAT_S, 60.0])
 def test_a_quiet_cluster_that_answers_greetings_is_there(timeout_s: float) -> None:
     connection = connected("a")
     told: list[None] = []
-    watches = [Watch(connection, ("me", None), timeout_s, each) for each in (None, lambda: told.append(None))]
+    watches = [
+        HeartbeatMonitor(connection, ("me", None), timeout_s, each)
+        for each in (None, lambda: told.append(None))
+    ]
     for turn in range(1, 40):
         now_s = turn * (HEARTBEAT_S + 0.001)  # whoever waits wakes a little later than at the time asked for
         due = [watch.look(now_s) for watch in watches]
@@ -125,8 +128,8 @@ def test_a_quiet_cluster_that_answers_greetings_is_there(timeout_s: float) -> No
 def test_a_greeting_without_an_answer_is_told_once_or_raised() -> None:
     connection = connected("a")
     told: list[None] = []
-    patient = Watch(connection, ("me", None), 60.0, lambda: told.append(None))
-    other = Watch(connection, ("me", None), 1.0, None)
+    patient = HeartbeatMonitor(connection, ("me", None), 60.0, lambda: told.append(None))
+    other = HeartbeatMonitor(connection, ("me", None), 1.0, None)
     for watch in (patient, other):
         watch.look(HEARTBEAT_S)
     assert not told
@@ -141,7 +144,9 @@ def test_a_greeting_without_an_answer_is_told_once_or_raised() -> None:
 def test_the_end_of_a_silence_that_was_told_is_told() -> None:
     connection = connected("a")
     told: list[str] = []
-    watch = Watch(connection, ("me", None), 60.0, lambda: told.append("gone"), lambda: told.append("back"))
+    watch = HeartbeatMonitor(
+        connection, ("me", None), 60.0, lambda: told.append("gone"), lambda: told.append("back")
+    )
     asked = NOTHING
     for turn in range(1, 12):
         now_s = turn * (HEARTBEAT_S + 0.001)
@@ -164,7 +169,7 @@ def test_an_unanswered_greeting_means_a_new_connection() -> None:
     again = greet(connection, instructions, "a", 4.1)
     assert ops(again) == ["listen", "ping", "ping"]
     assert again.send[1:] == [request.frames, late.frames]
-    assert not request.crossed_lives
+    assert not request.crossed_restart
 
 
 def test_new_connections_are_tried_until_the_deadline() -> None:

@@ -13,7 +13,7 @@ from pubsub_cluster.coordinator.transport.frontend import MESSAGES_PER_TURN, TUR
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest, request_frames
-from pubsub_cluster.protocol.multipart import REQUESTS, together
+from pubsub_cluster.protocol.multipart import REQUESTS, multipart_frames
 from tests.support.clusters import wait_until
 
 
@@ -54,7 +54,7 @@ def test_a_bad_request_among_others_costs_itself_an_answer() -> None:
     good = request_frames(Op.PUBLISH, "good", fields)
     bad = request_frames(Op.PUBLISH, "bad", {**fields, "unknown": 1})
     other = request_frames(Op.STATUS, "other", {})  # of which hundreds would hold all up
-    frames = together(REQUESTS, [good, bad, other, good])
+    frames = multipart_frames(REQUESTS, [good, bad, other, good])
     first, refused, alone, last = module._requests_of(frames)
     assert isinstance(first, PublishRequest) and isinstance(last, PublishRequest) and first.request == "good"
     assert isinstance(refused, PubSubError) and refused.fields["request"] == "bad"

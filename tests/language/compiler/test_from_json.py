@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.compiler.from_json import LITERALS_KEPT_MAX, Compiler
+from pubsub_cluster.language.compiler.from_json import LITERALS_KEPT_MAX, JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import Limits
@@ -20,7 +20,7 @@ from tests.support.vectors import load_vectors
 SMALL = Limits(nodes_per_subscription_max=12, nesting_depth_max=4, clauses_max=3, string_size_bytes_max=3)
 
 
-def same(compiler: Compiler, obj: Any, schema: Schema, limits: Limits) -> None:
+def same(compiler: JsonCompiler, obj: Any, schema: Schema, limits: Limits) -> None:
     try:
         expected: Any = normalise(expression_from_json(obj, limits), schema, limits)
     except PubSubError as error:
@@ -37,7 +37,7 @@ def same(compiler: Compiler, obj: Any, schema: Schema, limits: Limits) -> None:
 @given(st.data(), st.sampled_from([Limits(), SMALL]))
 def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
-    compiler = Compiler(schema, limits)
+    compiler = JsonCompiler(schema, limits)
     for _ in range(3):
         obj = expression_to_json(data.draw(strategies.expressions(schema)))
         same(compiler, obj, schema, limits)
@@ -45,7 +45,7 @@ def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
 
 
 def test_like_the_long_way_on_the_vectors() -> None:
-    compiler = Compiler()
+    compiler = JsonCompiler()
     for vector in load_vectors():
         for step in vector["steps"]:
             if "expr" in step:
@@ -74,11 +74,11 @@ def test_like_the_long_way_on_the_vectors() -> None:
     ],
 )
 def test_errors_are_those_of_the_long_way(obj: Any) -> None:
-    same(Compiler(), obj, EMPTY_SCHEMA, Limits())
+    same(JsonCompiler(), obj, EMPTY_SCHEMA, Limits())
 
 
 def test_equal_constants_of_other_types_are_told_apart() -> None:
-    compiler = Compiler()
+    compiler = JsonCompiler()
     forms = [compiler.normal_form({"attr": "a", "op": "=", "value": value}) for value in (1, True, 1.0, "1")]
     assert forms[0] == forms[2]
     assert len({form.predicates for form in forms}) == 3
@@ -86,7 +86,7 @@ def test_equal_constants_of_other_types_are_told_apart() -> None:
 
 
 def test_what_is_remembered_is_bounded() -> None:
-    compiler = Compiler()
+    compiler = JsonCompiler()
     for value in range(LITERALS_KEPT_MAX + 10):
         compiler.normal_form({"attr": "a", "op": "=", "value": value})
     assert len(compiler._literals) <= LITERALS_KEPT_MAX

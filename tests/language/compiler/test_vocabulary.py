@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.compiler import vocabulary
-from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunctions
+from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, ConjunctionCompiler
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
@@ -24,7 +24,7 @@ A, B = b'{"attr":"a","op":"=","value":1}', b'{"attr":"b","op":"<","value":"x"}'
 UNIQUE = Schema.from_json({"attributes": [{"name": "a", "domain": "integer", "unique": True}]})
 
 
-def check(conjunctions: Conjunctions, data: bytes, schema: Schema, limits: Limits) -> bool:
+def check(conjunctions: ConjunctionCompiler, data: bytes, schema: Schema, limits: Limits) -> bool:
     """Say whether `data` was read; what was read must be what the compiler makes of the same bytes."""
     found = conjunctions.read(data)
     if found is None:
@@ -41,7 +41,7 @@ def check(conjunctions: Conjunctions, data: bytes, schema: Schema, limits: Limit
 @given(st.data(), st.sampled_from([DEFAULT_LIMITS, SMALL]))
 def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
-    conjunctions = Conjunctions(schema, limits)
+    conjunctions = ConjunctionCompiler(schema, limits)
     trees = data.draw(st.lists(strategies.expressions(schema), min_size=1, max_size=2))
     parts = [expression_to_json(tree) for tree in trees]
     for obj in (parts[0], {"and": parts}):
@@ -51,7 +51,7 @@ def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
 
 
 def test_like_the_long_way_on_the_vectors() -> None:
-    conjunctions = Conjunctions()
+    conjunctions = ConjunctionCompiler()
     read = [
         check(conjunctions, orjson.dumps(step["expr"]), EMPTY_SCHEMA, DEFAULT_LIMITS)
         for vector in load_vectors()
@@ -66,7 +66,7 @@ def test_the_usual_conjunctions_are_read(blank: bytes) -> None:
     def spelt(*parts: bytes) -> bytes:
         return b'{"and":%b[%b]}' % (blank, (b"," + blank).join(parts))
 
-    conjunctions = Conjunctions()
+    conjunctions = ConjunctionCompiler()
     first, again, other = (conjunctions.read(spelt(*parts)) for parts in ((A, B), (A, B), (B,)))
     assert first is not None and again is not None and other is not None
     assert (first.numbers, again.numbers, other.numbers) == ([0, 1], [0, 1], [1])
@@ -100,27 +100,31 @@ def test_the_usual_conjunctions_are_read(blank: bytes) -> None:
     ],
 )
 def test_everything_else_is_left_alone(data: bytes) -> None:
-    conjunctions = Conjunctions()
+    conjunctions = ConjunctionCompiler()
     conjunctions.read(b'{"and":[%b,%b]}' % (A, B))
     assert conjunctions.read(data) is None
 
 
 def test_what_may_have_too_many_nodes_is_left_alone() -> None:
     data = b'{"and":[%b,%b]}' % (A, B)
-    assert Conjunctions(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data))).read(data) is not None
-    assert Conjunctions(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data) - 1)).read(data) is None
-    assert Conjunctions(EMPTY_SCHEMA, Limits(nesting_depth_max=0)).read(data) is None
+    assert (
+        ConjunctionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data))).read(data) is not None
+    )
+    assert (
+        ConjunctionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data) - 1)).read(data) is None
+    )
+    assert ConjunctionCompiler(EMPTY_SCHEMA, Limits(nesting_depth_max=0)).read(data) is None
 
 
 def test_ranges_of_a_unique_attribute_are_left_to_be_intersected() -> None:
     data = b'{"and":[{"attr":"a","op":">","value":1},{"attr":"a","op":"<","value":9}]}'
-    assert Conjunctions(UNIQUE).read(data) is None
-    assert Conjunctions().read(data) is not None
+    assert ConjunctionCompiler(UNIQUE).read(data) is None
+    assert ConjunctionCompiler().read(data) is not None
 
 
 def test_a_full_vocabulary_is_followed_by_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(vocabulary, "SPELLINGS_MAX", 4)
-    conjunctions = Conjunctions()
+    conjunctions = ConjunctionCompiler()
     found = [
         conjunctions.read(b'{"and":[%b,{"attr":"c","op":"=","value":%d}]}' % (A, number))
         for number in range(9)
@@ -131,7 +135,7 @@ def test_a_full_vocabulary_is_followed_by_another(monkeypatch: pytest.MonkeyPatc
 
 
 def test_numbers_belong_to_the_one_who_gave_them() -> None:
-    found = Conjunctions().read(A)
+    found = ConjunctionCompiler().read(A)
     assert found is not None
     one, other = object(), object()
     found.vocabulary.literals(one)[0] = 6

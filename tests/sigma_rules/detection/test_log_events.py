@@ -20,7 +20,7 @@ from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
 from pubsub_cluster.language.limits import check_limit
 from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.language.strings.line_literals import line_sieve
+from pubsub_cluster.language.strings.line_literals import compile_line_filter
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.values import fold
@@ -121,7 +121,7 @@ def test_a_line_that_is_no_event_says_why(line: bytes) -> None:
 
 
 def sieve(*literals: str, operator: Operator = Operator.CONTAINS) -> Any:
-    return line_sieve(Atom(None, operator, literal, ignore_case=True) for literal in literals)
+    return compile_line_filter(Atom(None, operator, literal, ignore_case=True) for literal in literals)
 
 
 def test_the_sieve_folds_as_predicates_do() -> None:
@@ -137,7 +137,7 @@ def test_the_sieve_folds_as_predicates_do() -> None:
 @pytest.mark.parametrize("literal", ["1.5", "-3", "1e5", '"\\', ""])
 def test_the_sieve_says_when_it_is_useless(literal: str) -> None:
     assert sieve(literal) is None
-    assert line_sieve([Atom(None, Operator.MATCHES, "abc")]) is None
+    assert compile_line_filter([Atom(None, Operator.MATCHES, "abc")]) is None
 
 
 @given(

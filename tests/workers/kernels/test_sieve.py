@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.strings.line_literals import line_literals, line_sieve
+from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
 from pubsub_cluster.workers.events.line_prefilter import LineSieve
 
 LETTERS = "abks:\\u0.@`["
@@ -42,7 +42,7 @@ def test_a_literal_passes_at_every_place(literal: str, before: int, after: int) 
 @given(literals, lines)
 def test_what_the_expression_lets_pass_passes(wanted: list[str], some: list[bytes]) -> None:
     atoms = [Atom(None, Operator.CONTAINS, literal, ignore_case=True) for literal in wanted]
-    needed, test = line_literals(atoms), line_sieve(atoms)
+    needed, test = line_literals(atoms), compile_line_filter(atoms)
     assert (needed is None) == (test is None)
     if needed is None or test is None or min(map(len, needed)) < 3:
         return

@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from pubsub_cluster.client.durable import Receipts
+from pubsub_cluster.client.durable import AckTracker
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Staged
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
@@ -146,7 +146,7 @@ class PairMachine(RuleBasedStateMachine):
     # ---- the receiver --------------------------------------------------------------------------
 
     def start_receiver(self) -> None:
-        self.receipts = Receipts(WINDOW)
+        self.receipts = AckTracker(WINDOW)
         self.queue: list[Notification] = []
         self.taken_by_process: set[Key] = set()
         self.to_receiver.clear()
@@ -171,7 +171,7 @@ class PairMachine(RuleBasedStateMachine):
             assert key not in self.taken_by_process, "told twice in one process"
             self.taken_by_process.add(key)
             self.taken[key] += 1
-            self.receipts.dealt_with(taken.sequence)
+            self.receipts.mark_processed(taken.sequence)
 
     @rule(at_rest=st.booleans(), arrives=st.booleans(), death=DEATHS)
     def acknowledge(self, at_rest: bool, arrives: bool, death: str | None) -> None:

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from pubsub_cluster.client.notifications import head_of, notifications_from_push, notifications_from_record
-from pubsub_cluster.client.transport.ordering import Ordering
+from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.membership import (
@@ -91,7 +91,7 @@ class Ear:
         self.tokens: dict[int, bytes] = {}
         self.broken = self.noticed = self.is_full = False
         self.may_lose = False  # from the first time that it was broken, or full
-        self.orderings: dict[str, Ordering] = {}
+        self.orderings: dict[str, ReorderBuffer] = {}
         self.numbers: dict[int, str] = {}
         self.begun: dict[str, int] = {}
         self.heard: dict[str, list[tuple[Told, int]]] = {}
@@ -143,7 +143,7 @@ class Delivering(RuleBasedStateMachine):
         if name in ear.orderings:
             return
         reply = self.desk.listen(ear.identity, name, self.now_s, takes_records=connection > 0)
-        ear.orderings[name] = Ordering(FOR_EVER_S if connection > 0 else 0.0)
+        ear.orderings[name] = ReorderBuffer(FOR_EVER_S if connection > 0 else 0.0)
         ear.heard[name], ear.expected[name], ear.begun[name] = [], [], reply["sequence"]
         ear.numbers[reply["number"]] = name
         ear.take(name, ear.orderings[name].begin(reply["number"], reply["sequence"]))
