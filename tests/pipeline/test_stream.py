@@ -54,7 +54,7 @@ def test_a_generation_that_is_gone_is_not_replaced_by_another(tmp_path: Path) ->
     begin_batch(checkpoint, 4, layout, 11)
     for _ in range(GENERATIONS_KEPT):
         write_folder(layout, NEW)
-    with pytest.raises(StoreError, match=r"begun with generation 1 .*remove .*batch-000000000004.json"):
+    with pytest.raises(StoreError, match=r"started with generation 1 .*remove .*batch-000000000004.json"):
         begin_batch(checkpoint, 4, layout, 11)
     write_folder(tmp_path / "other", NEW)
     with pytest.raises(StoreError, match="another layout folder"):
