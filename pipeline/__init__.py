@@ -1,5 +1,5 @@
-"""The data pipeline on Spark: raw tables to events and subscriptions, statistics, layouts, and matching.
+"""Spark jobs that prepare data, compute statistics, build layouts and match events.
 
-Functions take and give DataFrames; the session is the caller's. Nothing here is needed to run a cluster, and
-nothing but this folder imports pyspark.
+Functions take and return DataFrames and use the caller's session. A cluster does not need this package or
+pyspark. Start with `match` for tables, `stream` for streams and `source` for a running cluster.
 """

@@ -1,12 +1,11 @@
-"""Matching a table of events against a catalogue on Spark: the cluster's answers, as a table.
+"""Matches a table of events against a catalogue on Spark, with the same results as a cluster.
 
-Two ways in. A DataFrame: its attributes travel to Python workers as arrays (`pipeline.matching.columns`).
-Parquet files: workers read the row groups themselves, and no event passes through the JVM. Either way the
-engine is the cluster's, over layout files that all workers of a host map (`pipeline.matching.engine`), and
-only matches come back.
+`match_events` takes a DataFrame and sends its attributes to Python workers as arrays
+(`pipeline.matching.columns`). `match_files` lets workers read Parquet row groups directly, bypassing the JVM.
+Both run the cluster's engine over memory-mapped layout files (`pipeline.matching.engine`).
 
-A row of the result is a match, or, where ``reject`` is not null, events or a file that could not be matched,
-as JSON (`pipeline.results` tells them apart).
+A result row is a match, unless ``reject`` is set: then it holds a JSON description of events or a file that
+could not be matched. `pipeline.results` separates the two.
 """
 
 from __future__ import annotations
@@ -46,9 +45,9 @@ from pubsub_cluster.shm.files.layout_folder import (
 
 
 def match(events: DataFrame, layout: str | Path, **options: Any) -> DataFrame:
-    """Return the matches of a DataFrame's events; see `match_events`, whose options it takes.
+    """Return the matches of a DataFrame's events. Takes the options of `match_events`.
 
-    Events that break the schema match nothing and are not in the result; `match_events` tells of them.
+    Events that violate the schema are omitted; use `match_events` to have them reported.
     """
     return events.transform(lambda given: matches(match_events(given, layout, **options)))
 
@@ -69,20 +68,20 @@ def match_events(
     Parameters
     ----------
     events : DataFrame
-        A column per attribute, nulls where an event has none, and a column that names the event.
+        One column per attribute (null for a missing value) and an event id column.
     layout : path or LayoutGeneration
-        A folder of ``pipeline build``, under this path on every host.
+        Output folder of ``pipeline build``, at this path on every host.
     event_id : str
-        The column that names events; of an integer type or text.
+        Name of the event id column, which must be an integer or a string.
     json : str, optional
-        A column of text with a JSON object per event, instead of columns for attributes: for attributes whose
-        values are of several kinds, or events that come as JSON anyway.
+        Name of a string column with one JSON object per event, used instead of attribute columns. Allows
+        attributes of mixed types.
     at_us : int, optional
-        Time of acceptance, microseconds since the epoch; now by default. Validity is judged by it.
+        Time at which validity windows are evaluated, in microseconds since the epoch; now by default.
     ids, owners : bool
         Add columns ``id`` and ``owner``.
     room_bytes : int, optional
-        See `choose_plan`.
+        Memory budget per host for mapped layouts; half of this machine's memory by default.
 
     Returns
     -------
@@ -92,7 +91,7 @@ def match_events(
     Raises
     ------
     CallerError
-        There is no such column, or no column is an attribute that the catalogue asks for.
+        The event id column is missing, or no column is an attribute used by the subscriptions.
     StoreError
         The layout cannot be used.
     """
@@ -129,24 +128,24 @@ def match_files(
     room_bytes: int | None = None,
     tasks: int | None = None,
 ) -> DataFrame:
-    """Match the events in Parquet files, which the workers read.
+    """Match the events in Parquet files, read directly by the workers.
 
     Parameters
     ----------
     session : SparkSession
     paths : sequence of str
-        Files and folders, under these paths on every host; also URLs that pyarrow knows.
+        Files or folders at the same path on every host, or URLs supported by pyarrow.
     event_id : str or None
-        The column that names events; None numbers them, ``file << 40 | row``, files in the order of paths.
+        Name of the event id column. With None, ids are ``file << 40 | row``, files sorted by path.
     tasks : int, optional
-        About how many; by size by default.
+        Approximate number of tasks; derived from the input size by default.
     layout, at_us, ids, owners, room_bytes
         As for `match_events`.
 
     Returns
     -------
     DataFrame
-        As of `match_events`.
+        Same columns as from `match_events`.
 
     Raises
     ------
@@ -174,7 +173,7 @@ def match_found(
     room_bytes: int | None = None,
     tasks: int | None = None,
 ) -> DataFrame:
-    """Match the events in Parquet files that were found already; as `match_files`.
+    """Like `match_files`, for files that have already been listed.
 
     Parameters
     ----------
@@ -182,14 +181,14 @@ def match_found(
     sizes : dict of str to int
         Bytes by path.
     schema : pyarrow.Schema
-        Of all files: one that has other columns is told, and left out.
+        Expected schema. Files that do not conform are skipped and reported.
     layout, event_id, at_us, ids, owners, room_bytes, tasks
         As for `match_files`.
 
     Raises
     ------
     CallerError
-        Of the columns, as by `match_files`.
+        A required column is missing or has an unsupported type.
     StoreError
         The layout cannot be used.
     """
@@ -228,7 +227,7 @@ def _cores(session: SparkSession) -> int:
 
 
 def _attributes(generation: LayoutGeneration) -> frozenset[str]:
-    """Return the attributes that the catalogue asks for."""
+    """Return the attributes that the subscriptions use."""
     return frozenset(name for path in generation.paths for name in part_attributes(path))
 
 

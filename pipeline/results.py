@@ -1,4 +1,4 @@
-"""Results of matching: matches and rejects in one table, told apart, and written in one pass."""
+"""Splits a matching result into matches and rejects, and writes both in one pass."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ def rejects(result: DataFrame) -> DataFrame:
 
 
 def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
-    """Write a result as Parquet, matches and rejects apart, in one pass; an earlier result is replaced.
+    """Write matches and rejects as separate Parquet partitions in one pass, replacing an earlier result.
 
     Parameters
     ----------
     result : DataFrame
-        Of `match_events` or `match_files`.
+        Output of `match_events` or `match_files`.
     output : path
         Matches go to ``outcome=match`` below it, rejects to ``outcome=reject``.
 
@@ -67,13 +67,13 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     )
     outcome = F.when(_is_match(), "match").otherwise("reject")
     writer = counted.withColumn("outcome", outcome).write.partitionBy("outcome").mode("overwrite")
-    # Whatever the session says: a partition that this result has not is to go as well.
+    # Override the session's mode so that stale partitions are removed too.
     writer.option("partitionOverwriteMode", "static").parquet(output)
     reported: list[dict[str, Any]] = []
     if seen.get["rejects"]:
         written = result.sparkSession.read.schema(result.schema).parquet(f"{output}/outcome=reject")
         merged = rejects(written).groupBy("file", "reason")
-        first = F.min(F.struct("first", "seen")).alias("one")  # of a whole file no event is the first
+        first = F.min(F.struct("first", "seen")).alias("one")  # `first` is null for a whole file
         rows = merged.agg(F.sum("rows").alias("rows"), first).select("file", "rows", "one.*", "reason")
         reported = [
             row.asDict() for row in rows.orderBy("file", "reason").limit(REJECTS_REPORTED_MAX).collect()

@@ -1,20 +1,21 @@
-"""A running cluster as a sink and a source of Spark: the format ``pubsub_cluster``.
+"""The Spark data source ``pubsub_cluster``: a running cluster as a sink and a source.
+
+For example::
 
     register(spark)
     events.write.format("pubsub_cluster").option("dataDir", "/srv/cluster").mode("append").save()
-    told = spark.readStream.format("pubsub_cluster").option("owner", "ann").load()
+    notifications = spark.readStream.format("pubsub_cluster").option("owner", "ann").load()
 
-Options of both: ``dataDir`` (the cluster's data directory; the default one without it) or ``endpoint``, and
-``timeout`` (seconds, `TIMEOUT_S`). A data directory is on one host: with executors on others, give an
-endpoint that all of them reach.
+Both directions take ``dataDir`` (the default data directory if omitted) or ``endpoint``, and ``timeout`` in
+seconds (`TIMEOUT_S`). Executors on other hosts need an endpoint they can reach.
 
-Writing publishes every row as an event: a column per attribute, or with ``json`` the text in that column.
-Matching owners are notified as of any publisher. ``eventIdColumn`` names events in what is said of refused
-ones; it is an attribute too, unless ``sendEventId`` is ``false``, as a closed schema wants it. ``refused`` is
-``raise`` or ``ignore``; see `source_writer` for this, and for what is guaranteed when tasks are repeated.
+Writing publishes each row as an event, from its columns or from the column named by ``json``, and notifies
+matching owners. ``eventIdColumn`` identifies refused events in errors; it is also sent as an attribute unless
+``sendEventId`` is ``false``, which a closed schema may need. ``refused`` is ``raise`` or ``ignore``. See
+`pipeline.streaming.source_writer` for the guarantees on task retries.
 
-Reading gives an owner's notifications as they come (`NOTIFICATION_SCHEMA`); see `source_reader` for what may
-be lost, and how that is told.
+Reading yields an owner's live notifications (`NOTIFICATION_SCHEMA`). See `pipeline.streaming.source_reader`
+for how losses are reported.
 """
 
 from __future__ import annotations
@@ -40,17 +41,19 @@ NOTIFICATION_SCHEMA = (
     "owner string, publisher string, batch_id string, event_index long, handles array<long>, "
     "ids array<string>, event string, sequence long, dropped long"
 )
-"""As `pubsub_cluster.client.notifications.Notification`; ``event`` is JSON. In a row that only tells of
-notifications that were lost, all but ``owner`` and ``dropped`` are null."""
+"""The fields of `pubsub_cluster.Notification`, with ``event`` as JSON.
+
+A row that only reports lost notifications is null except for ``owner`` and ``dropped``.
+"""
 
 
 def register(session: SparkSession) -> None:
-    """Make the format known to a session."""
+    """Register the ``pubsub_cluster`` format with a session."""
     session.dataSource.register(ClusterSource)
 
 
 class ClusterSource(DataSource):
-    """The format; Spark makes and uses it."""
+    """The ``pubsub_cluster`` data source; instantiated by Spark."""
 
     @classmethod
     def name(cls) -> str:

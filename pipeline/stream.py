@@ -1,11 +1,10 @@
-"""Matching a stream of events on Spark: a result per micro-batch, each exactly once.
+"""Matches a stream of events on Spark, with exactly-once output.
 
-A micro-batch is matched on one generation of the layout folder, the one in force when it began, and its
-result goes to ``OUTPUT/batch_id=N``, in the place of what may be there. So a micro-batch that is replayed
-after a kill gives the same files (`pipeline.streaming.records` has what it takes), and the table has every
-match once, whenever the stream was killed. ``spark.read.parquet(OUTPUT)`` reads it: the columns of
-`match_events`, and ``batch_id`` and ``outcome`` (``match`` or ``reject``) from the folders. While a stream
-runs, a reader may see a part of the newest micro-batch.
+Each micro-batch uses the layout generation that was active when it started and overwrites
+``OUTPUT/batch_id=N``. A replay after a crash is therefore idempotent (see `pipeline.streaming.records`).
+
+``spark.read.parquet(OUTPUT)`` returns the columns of `match_events` plus ``batch_id`` and ``outcome``
+(``match`` or ``reject``). While the stream runs, the newest micro-batch may be incomplete.
 """
 
 from __future__ import annotations
@@ -52,39 +51,38 @@ def match_stream(
     files: pa.Schema | None = None,
     **options: Any,
 ) -> StreamingQuery:
-    """Start to match a stream of events.
+    """Start matching a stream of events.
 
     Parameters
     ----------
     events : DataFrame
-        Streaming; columns as for `match_events`. Its source must give a micro-batch's events again after a
-        restart, as files and Kafka do.
+        A streaming DataFrame with columns as for `match_events`. Its source must be replayable, like files or
+        Kafka.
     layout : path
-        A folder of ``pipeline build``, under this path on every host. Each micro-batch takes the generation
-        that is in force when it begins.
+        Output folder of ``pipeline build``, at this path on every host. Each micro-batch uses the generation
+        that is active when it starts.
     output : path
         Folder for the table.
     checkpoint : path
         Folder of Spark's checkpoint, in the driver's file system. It belongs to this output and this layout.
     every : str
-        Time from one micro-batch to the next, as Spark reads it.
+        Trigger interval, in Spark's syntax.
     once : bool
-        End when what is there now is matched.
+        Stop after matching the data available now.
     files : pyarrow.Schema, optional
-        The rows of `events` are Parquet files, of which this is the schema (`arriving_files`).
+        If set, the rows of `events` are Parquet files with this schema (see `arriving_files`).
     **options : object
-        Of `match_events`; with `at_us` all events are accepted at that time, else those of a micro-batch when
-        it begins.
+        Passed to `match_events`. `at_us` defaults to the start of each micro-batch.
 
     Returns
     -------
     StreamingQuery
-        Running. It ends with an error when the layout cannot be used; started again it goes on from there.
+        The running query. It fails if the layout becomes unusable, and resumes when restarted.
 
     Raises
     ------
     CallerError
-        `events` is no stream, an output is refused, or as `match_events` says of its columns.
+        `events` is not a stream, an output is refused, or `match_events` rejects the columns.
     StoreError
         The layout cannot be used.
     """
@@ -96,7 +94,7 @@ def match_stream(
     check_stream_outputs(output, checkpoint, [*inputs_of(events), layout], events.sparkSession)
     layout, checkpoint = Path(layout).absolute(), Path(checkpoint).absolute()
     generation = open_folder(layout)
-    if files is None:  # for the errors: now, not in the first micro-batch
+    if files is None:  # fail now, not in the first micro-batch
         match_events(events, generation, **options)
     else:
         match_found(events.sparkSession, {}, files, generation, **options)
@@ -121,26 +119,25 @@ def arriving_files(
     ----------
     session : SparkSession
     folder : path
-        Files have to appear in it complete: written elsewhere on the same file system and renamed, say.
-        Every host reaches it by this path.
+        At this path on every host. Files must appear atomically, for example by rename.
     kind : {"parquet", "json"}
-        Parquet with a column per attribute, those of the first file that is there; or a JSON object per line.
-        A file of Parquet that cannot be read, or has other columns, is told among the rejects, once.
+        Parquet with the columns of the first existing file, or one JSON object per line. An unreadable or
+        non-conforming Parquet file is reported once among the rejects.
     event_id : str
-        The column or member that names events.
+        The event id column or field.
     files_max : int, optional
-        Of a micro-batch; all that are there by default.
+        Maximum files per micro-batch; unlimited by default.
 
     Returns
     -------
     events : DataFrame
     options : dict
-        What `match_stream` needs to know of it.
+        Keyword arguments to pass to `match_stream`.
 
     Raises
     ------
     CallerError
-        No file is there that tells the columns of Parquet.
+        The folder has no Parquet file to take the schema from.
     """
     folder = absolute(folder)
     if kind == "parquet":
@@ -159,7 +156,7 @@ def arriving_files(
 def batch_matcher(
     layout: Path, output: str, checkpoint: Path, files: pa.Schema | None, options: dict[str, Any]
 ) -> Callable[[DataFrame, int], None]:
-    """Return what is done with each micro-batch; parameters as for `match_stream`."""
+    """Return the ``foreachBatch`` function; parameters as for `match_stream`."""
 
     def match_batch(events: DataFrame, batch_id: int) -> None:
         begin_s = time.perf_counter()

@@ -1,8 +1,8 @@
-"""Fragments: rows of subscriptions, judged and packed, as files; what a catalogue is merged from.
+"""Validates subscription rows and writes them as fragments, the files a catalogue is merged from.
 
-A task turns the rows that it is given, in the order of their ids, into fragments of bounded size, one after
-the other: a packed catalogue whose handles are positions, the expressions as they were given, and metadata. A
-row that cannot stand is put aside with its error. Nothing here knows Spark.
+Each task receives rows sorted by id and writes fragments of bounded size. A fragment holds a packed catalogue
+whose handles are row positions, the original expressions and the metadata. Invalid rows go to a rejects file
+with their error. This module does not depend on Spark.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 FRAGMENT_KIND = "fragment"
 FRAGMENT_ROWS = 1 << 17
 FRAGMENT_SIZE_BYTES = 128 << 20
-"""Of expressions and literals; a fragment is closed when it has more."""
+"""A fragment is closed once its expressions and literals reach this size."""
 ROWS_PER_CHUNK = 1_000
 CAPACITY_ROWS = 1 << 22
-"""Untouched room costs nothing, and rows of a fragment may have many literals."""
+"""Generous because rows may have many literals and untouched pages cost no memory."""
 REJECTS_PER_FLUSH = 10_000
 
 COLUMNS = {
@@ -57,25 +57,24 @@ COLUMNS = {
     "error": pa.string(),
     "code": pa.string(),
 }
-"""Of subscriptions, in this order: what they say; a handle if they bring one; where they are from; and what
-is wrong with those that could not even be read."""
+"""Input columns, in order: the subscription, an optional handle, its source file and any parse error."""
 REFUSED_SCHEMA = pa.schema(list(COLUMNS.items()))
 
 
 class Fragment(NamedTuple):
-    """A fragment as it lies in its file, mapped.
+    """A memory-mapped fragment file.
 
     Attributes
     ----------
     catalogue : PackedCatalogue
         Its handles are positions, from 0.
     handle : uint64[rows]
-        As they were given; empty where none were.
+        Handles from the input; empty if it had none.
     expression_start : int64[rows + 1]
     expression : uint8[]
-        Bytes of JSON, one after the other.
+        Concatenated JSON.
     metadata : dict of str to bytes
-        By id, of subscriptions that have any.
+        By subscription id, where present.
     """
 
     catalogue: PackedCatalogue
@@ -86,7 +85,7 @@ class Fragment(NamedTuple):
 
 
 class WrittenFile(NamedTuple):
-    """What a task says of a file that it has written.
+    """A task's report of one file it wrote.
 
     Attributes
     ----------
@@ -96,11 +95,11 @@ class WrittenFile(NamedTuple):
         ``fragment`` or ``refused``.
     rows : int
     codes : dict of str to int
-        How many rows were refused for what.
+        Rejected rows by error code.
     size_bytes : int
-        Of the fragment's catalogue; 0 of what was refused.
+        Size of the fragment's catalogue; 0 for a rejects file.
     next_handle : int
-        Above all handles that were given.
+        Greater than every handle in the input.
     """
 
     file: str
@@ -117,11 +116,11 @@ class FragmentWriter:
     Parameters
     ----------
     folder : Path
-        Where the files go; their names are nobody else's.
+        Output folder. File names are unique to this writer.
     schema : Schema
     limits : Limits
     has_handles : bool
-        Rows bring their handles.
+        Whether the input supplies handles.
     fragment_rows : int
     """
 
@@ -152,7 +151,7 @@ class FragmentWriter:
         self._handles: list[int] = []
 
     def add(self, batch: pa.RecordBatch) -> Iterator[WrittenFile]:
-        """Take rows in the order of their ids, with the columns `COLUMNS`; yield what is complete."""
+        """Add rows with the columns `COLUMNS`, sorted by id; yield each completed fragment."""
         for first in range(0, batch.num_rows, ROWS_PER_CHUNK):
             self._add(batch.slice(first, ROWS_PER_CHUNK))
             counts = self._writer.counts()
@@ -161,7 +160,7 @@ class FragmentWriter:
                 yield self._write()
 
     def finish(self) -> Iterator[WrittenFile]:
-        """Yield what is left."""
+        """Write and yield the last fragment and the rejects file, if any."""
         if self._writer.counts().rows:
             yield self._write()
         refused = self._refused.finish()
@@ -177,7 +176,7 @@ class FragmentWriter:
                 continue
             try:
                 rows.append(self._validate_row(*fields))
-            except Exception as error:  # one bad row, or a defect of ours, must not take the others with it
+            except Exception as error:  # reject only this row, even on an internal error
                 code = error.code if isinstance(error, PubSubError) else "defect"
                 self._refused.add((*fields, file), str(error) or repr(error), code)
         if not rows:
@@ -203,11 +202,11 @@ class FragmentWriter:
         metadata: str | None,
         handle: int | None,
     ) -> tuple[str, str, Form, int | None, int | None, bytes, bytes | None, int | None]:
-        """Return a row as it is kept; raises `CallerError`."""
+        """Validate a row and return its stored form; raises `CallerError`."""
         if name is None:
             raise ExpressionError("the subscription has no id", remedy="Give every subscription a unique id.")
         name = check_name(name, what="subscription id", limits=self._limits)
-        if name == self._last_id:  # rows come by their ids
+        if name == self._last_id:  # rows are sorted by id
             raise DuplicateIdError("a subscription with this id exists", seen=name, remedy="Use another id.")
         owner = DEFAULT_OWNER if owner is None else check_name(owner, what="owner", limits=self._limits)
         if text is None:
@@ -249,7 +248,7 @@ class FragmentWriter:
 
 
 class _RejectWriter:
-    """What is put aside, as a Parquet file; none where nothing is."""
+    """Writes rejected rows to a Parquet file, created only if there are any."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -285,7 +284,7 @@ def _printable(value: Any) -> Any:
 
 
 def _values(column: pa.Array) -> list[Any]:
-    """Return the values of a column; bytes that are no UTF-8 become characters that no check lets through."""
+    """Return a column's values; invalid UTF-8 becomes surrogates, which validation rejects."""
     try:
         values: list[Any] = column.to_pylist()
     except UnicodeDecodeError:
@@ -295,7 +294,7 @@ def _values(column: pa.Array) -> list[Any]:
 
 
 def expression_bytes(text: str) -> bytes:
-    """Return an expression, in JSON or in text form, as it is kept: as bytes of JSON."""
+    """Return the stored JSON bytes of an expression given in JSON or text form."""
     head = text.lstrip()[:1]
     if head in ("{", '"'):
         return text.strip().encode()
@@ -332,14 +331,14 @@ def handles_of(fragment: Fragment, first_handle: int) -> U8:
 
 
 def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[list[Change]]:
-    """Yield the changes that make a fragment's subscriptions, in groups.
+    """Yield the subscribe changes of a fragment in commit groups.
 
     Parameters
     ----------
     fragment : Fragment
     handles : uint64[rows]
     first_version : int
-        Of the first one; the others follow it.
+        Version of the first change; the rest are consecutive.
     """
     packed, reader = fragment.catalogue, CatalogueReader.over(fragment.catalogue)
     columns, rows = reader.columns, packed.counts.rows

@@ -1,13 +1,14 @@
-"""Layouts from a catalogue of any size: built by partitions in executors, written as a layout folder.
+"""The Spark job that builds a layout folder from a catalogue of any size.
 
-    subscriptions -> sorted, by ranges of ids -> fragments -> parts with their layouts, changes -> manifest
+The stages are::
 
-Executors write files below the folder that is being made, and tell the driver their names and sizes: no
-subscription goes through the driver, nor is anything broadcast. So the folder has to be one that all of them
-and the driver reach by the same path.
+    subscriptions -> sorted by id range -> fragments -> parts with layouts, changes -> manifest
 
-Handles are 1, 2, 3, ... in the order of the ids' bytes (of those that stand), or as given in a column
-`handle`: they do not depend on how rows are partitioned. A part is a range of ids.
+Executors write into the output folder and report only file names and sizes. No subscription passes through
+the driver or is broadcast, so all hosts must reach the folder by the same path.
+
+Valid subscriptions get handles 1, 2, 3, ... in byte order of their ids, unless a `handle` column supplies
+them. Handles therefore do not depend on partitioning. Each part covers a range of ids.
 """
 
 from __future__ import annotations
@@ -63,9 +64,9 @@ WORK_DIR, REFUSED_DIR, TASKS_FILE = "work", "refused", "tasks.json"
 EVENT_ID = "event_id"
 ERROR_SHOWN_MAX = 2_000
 LAYOUT_GROWTH = 2.5
-"""A part with its layout takes about so many times the bytes of its fragments."""
+"""Approximate size of a part with its layout, relative to its fragments."""
 PART_SHARE_OF_MEMORY = 0.25
-"""Of a host: those who build it hold a part, its layout and its fragments at the same time."""
+"""Fraction of host memory per part: a task holds the part, its layout and its fragments at once."""
 REPORT_SCHEMA = "partition long, number long, report string"
 _REPORT_NAMES, _REPORT_TYPES = ["partition", "number", "report"], [pa.int64(), pa.int64(), pa.string()]
 
@@ -86,10 +87,10 @@ def build(
     max_bytes: int | None = None,
     tell: Callable[[str], None] = lambda _: None,
 ) -> LayoutGeneration:
-    """Build the next generation of a layout folder, and put it into force.
+    """Build and activate the next generation of a layout folder.
 
-    A row that cannot stand is put aside, with its error and a code, in Parquet files in the generation's
-    folder ``refused``; ``facts["refused"]`` counts them by code.
+    Invalid rows are written with their error and code to Parquet files in the generation's ``refused``
+    folder; ``facts["refused"]`` counts them by code.
 
     Parameters
     ----------
@@ -97,24 +98,23 @@ def build(
         Columns ``id`` and ``expr`` (in JSON or text form); optional ``owner``, ``valid_from``,
         ``valid_until`` (microseconds), ``metadata`` (JSON), ``handle``, and ``file``, where a row is from.
     root : Path
-        The layout folder, which driver and executors reach by this path; made where it is not there.
+        The layout folder, at this path on every host; created if missing.
     schema : Schema
     limits : Limits
     events : DataFrame, optional
         Events to sample: probabilities are estimated from them.
     statistics : Path, optional
-        File of `pipeline.build.statistics.write_statistics`, which executors reach too: used instead of a
-        sample.
+        Output of `pipeline.build.statistics.write_statistics`, readable by executors. Replaces the sample.
     constants : CostConstants, optional
-        Of the cost model on the machines that will match.
+        Cost model constants of the machines that will match.
     parts : int, optional
-        The most parts; by default as many as `part_bytes` asks for.
+        Maximum number of parts; derived from `part_bytes` by default.
     part_bytes : int, optional
-        About the largest part, its layout included; by default a quarter of this host's memory.
+        Approximate maximum size of a part with its layout; a quarter of this host's memory by default.
     max_bytes : int, optional
-        Bound of the tables and clusters of a part's layout.
+        Size limit for the tables and clause clusters of each part.
     tell : callable
-        Hears the names of the stages.
+        Called with the name of each stage.
 
     Returns
     -------
@@ -165,7 +165,7 @@ def build(
 def _finish_generation(
     work: Path, begun: LayoutGeneration, reported: TaskReports, part_count: int
 ) -> LayoutGeneration:
-    """Give the files of the second stage their names; return the generation with them."""
+    """Move the second stage's files to their final names and return the complete generation."""
     of_parts, of_changes = reported[:part_count], reported[part_count:]
     facts = {
         "build": uuid.uuid4().hex,
@@ -192,7 +192,7 @@ def _begin(root: Path) -> tuple[int, Path]:
 
 
 def _rows(subscriptions: DataFrame) -> DataFrame:
-    """Return the columns `COLUMNS`; a handle that two rows have stays with the first one."""
+    """Select `COLUMNS`; a duplicated handle is kept only on its first row."""
     known = set(subscriptions.columns)
     missing = sorted({"id", "expr"} - known)
     if missing:
@@ -216,7 +216,7 @@ def _rows(subscriptions: DataFrame) -> DataFrame:
 def _fragments(
     rows: DataFrame, work: Path, schema: Schema, limits: Limits, has_handles: bool, slices: int
 ) -> list[WrittenFile]:
-    """Have executors judge and pack the rows; return what they wrote, in the order of ids."""
+    """Validate and pack the rows on executors; return the written files in id order."""
     schema_json, folder = schema.to_json(), str(work)
 
     def write(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -229,7 +229,7 @@ def _fragments(
 
         yield from _report_rows(written())
 
-    # By everything: which of two rows with one id comes first must not depend on who reads them.
+    # Sort by every column so that the winner among duplicate ids is deterministic.
     by_id = rows.repartitionByRange(slices, "id").sortWithinPartitions(*COLUMNS)
     return [WrittenFile(**reported) for reported in _collect_reports(by_id.mapInArrow(write, REPORT_SCHEMA))]
 
@@ -264,7 +264,7 @@ def _tasks(
     constants: CostConstants | None,
     max_bytes: int | None,
 ) -> dict[str, Any]:
-    """Return what the tasks of the second stage are to do: first the parts, then the changes."""
+    """Describe the second stage's tasks: parts first, then changes."""
     return {
         "parts": placed,
         "changes": [one for part in placed for one in part],
@@ -277,7 +277,7 @@ def _tasks(
 
 
 def _run_tasks(spark: SparkSession, work: Path, tasks: dict[str, Any]) -> TaskReports:
-    """Have executors build parts and write changes; return what they say, in the order of the tasks."""
+    """Build parts and write changes on executors; return the reports in task order."""
     (work / TASKS_FILE).write_bytes(msgspec.json.encode(tasks))
     folder = str(work)
 
@@ -291,10 +291,9 @@ def _run_tasks(spark: SparkSession, work: Path, tasks: dict[str, Any]) -> TaskRe
 
 
 def run_task(work: Path, number: int) -> dict[str, Any]:
-    """Do what the file of tasks says under a number; return what is to be told of it.
+    """Run task `number` of the tasks file and return its report.
 
-    What is written has a name of its own until the driver has heard of it: of a task that Spark runs twice,
-    one counts.
+    The output has a random name until the driver renames it, so Spark can safely run a task twice.
     """
     tasks = orjson.loads((work / TASKS_FILE).read_bytes())
     path = work / f"{uuid.uuid4().hex}.packed"
@@ -352,7 +351,7 @@ def _partition() -> int:
 
 
 def _collect_reports(reports: DataFrame) -> TaskReports:
-    """Return what tasks say, a few rows each, in order; raise the first error among it."""
+    """Collect the task reports in order; raise the first error they contain."""
     try:
         rows = sorted((row["partition"], row["number"], row["report"]) for row in reports.collect())
     except (PySparkException, Py4JError) as error:
@@ -372,7 +371,7 @@ def _collect_reports(reports: DataFrame) -> TaskReports:
 
 
 def _put_in_place(work: Path, folder: Path, kind: str, reported: TaskReports) -> list[dict[str, Any]]:
-    """Give the files that tasks wrote their names; return their facts."""
+    """Move task outputs to their final names; return their descriptions."""
     found = []
     for number, one in enumerate(reported):
         name = f"{kind}-{number:05d}.packed"
@@ -382,7 +381,7 @@ def _put_in_place(work: Path, folder: Path, kind: str, reported: TaskReports) ->
 
 
 def _keep_refused(work: Path, folder: Path, written: Iterable[WrittenFile]) -> dict[str, int]:
-    """Keep what was put aside; return how many rows there are by code."""
+    """Move the rejects files into the generation; return row counts by error code."""
     codes: dict[str, int] = {}
     for number, one in enumerate(one for one in written if one.kind == REFUSED_DIR):
         (folder / REFUSED_DIR).mkdir(exist_ok=True)

@@ -1,7 +1,7 @@
-"""From fragments to what a layout folder holds: parts of the catalogue with their layouts, and changes.
+"""Turns fragments into the files of a layout folder: catalogue parts with layouts, and changes.
 
-Fragments follow each other in the order of ids, so a part is a range of ids: some fragments in a row, merged
-column by column. Changes need no merging: each fragment gives a file of them. Nothing here knows Spark.
+Fragments are ordered by id. A part is a run of consecutive fragments merged column by column. Each fragment
+also yields one changes file. This module does not depend on Spark.
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ from pubsub_cluster.tuner.statistics.selectivity import (
 )
 
 MERGED_ROWS_MAX = 1 << 24
-"""Room of a merge is for so many rows, or for those that there are: untouched room costs nothing."""
+"""Minimum row capacity reserved for a merge; untouched pages cost no memory."""
 FIRST_GENERATION = 1
-"""What a layout in a folder calls itself: a cluster that starts from it has no other before."""
+"""Generation number of a stored layout: it is the first one of a cluster that starts from it."""
 
 
 class PlacedFragment(NamedTuple):
-    """A fragment in its place.
+    """A fragment and its offset in the catalogue.
 
     Attributes
     ----------
     file : str
     first : int
-        Subscriptions before it; the handles and versions of its own follow, from ``first + 1`` on.
+        Number of preceding subscriptions. Its handles and versions start at ``first + 1``.
     """
 
     file: str
@@ -61,13 +61,13 @@ class PlacedFragment(NamedTuple):
 
 
 def place(fragments: Sequence[WrittenFile], part_count: int) -> list[list[PlacedFragment]]:
-    """Deal fragments, in the order of ids, to parts of about the same size; no part is empty.
+    """Split fragments, in id order, into non-empty parts of similar size.
 
     Parameters
     ----------
     fragments : sequence of WrittenFile
     part_count : int
-        The most parts.
+        Maximum number of parts.
     """
     total = sum(fragment.size_bytes for fragment in fragments) or 1
     parts: dict[int, list[PlacedFragment]] = {}
@@ -82,7 +82,7 @@ def place(fragments: Sequence[WrittenFile], part_count: int) -> list[list[Placed
 
 
 def merge(fragments: Iterable[tuple[Fragment, int]]) -> PackedCatalogue:
-    """Return the catalogue of some fragments, each with the number of subscriptions before it, by handle."""
+    """Merge (fragment, offset) pairs into one catalogue, sorted by handle."""
     found = list(fragments)
     rows = sum(fragment.catalogue.counts.rows for fragment, _ in found)
     writer = CatalogueWriter.in_memory(max(rows, MERGED_ROWS_MAX))
@@ -100,7 +100,7 @@ def make_part(
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
 ) -> tuple[PartInfo, dict[str, Any]]:
-    """Merge fragments, build the layout of what they hold, and write the part.
+    """Merge fragments, build their layout and write the part.
 
     Parameters
     ----------
@@ -108,14 +108,14 @@ def make_part(
         Where the fragments are.
     placed : sequence of PlacedFragment
     path : Path
-        Of the part.
+        Output file.
     version : int
-        Of the last change of the whole catalogue.
+        Version of the whole catalogue's last change.
     sample : EventStatistics, optional
         What probabilities are estimated from; without one all constants of an attribute are equally likely.
     constants : CostConstants, optional
     max_bytes : int, optional
-        Bound of the tables and clusters that may be chosen.
+        Size limit for tables and clause clusters.
 
     Returns
     -------
@@ -158,7 +158,7 @@ def make_changes(work: Path, placed: PlacedFragment, path: Path) -> ChangesInfo:
 
 
 def write_sample(path: Path, events: pa.Table) -> None:
-    """Keep sampled events for those who build layouts."""
+    """Write sampled events for the layout tasks."""
     pq.write_table(events, path)
 
 

@@ -1,8 +1,8 @@
-"""Statistics of events on Spark: every task counts what it reads, and the parts are merged.
+"""The Spark job that computes event statistics (see `tuner.statistics.frequencies`).
 
-What is counted is defined in `tuner.statistics.frequencies`. Parquet files are read by the tasks themselves;
-a DataFrame's attributes travel as arrays. A part is some megabytes, mostly the sampled events; where there
-are many, they are merged by tasks before the driver gets the few that are left.
+Tasks read Parquet files directly, or receive DataFrame attributes packed as arrays. Each partial result takes
+a few megabytes, mostly sampled events, so large numbers of them are merged on executors before they reach the
+driver.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from pubsub_cluster.tuner.statistics.frequencies_file import (
 from pubsub_cluster.tuner.statistics.value_counts import most_frequent
 
 EVENTS_PER_BATCH = 1 << 16
-"""Of so many, columns stay in a processor's cache while they are counted."""
+"""Small enough for a column to stay in the CPU cache while it is counted."""
 
 PARTS_MERGED = 16
 """Parts that one task, or the driver, merges at a time."""
@@ -58,7 +58,7 @@ _ARROW_PART = pa.schema([("frequencies", pa.binary()), ("rejects", pa.list_(pa.s
 
 
 class Statistics(NamedTuple):
-    """What a job has found.
+    """The result of a statistics job.
 
     Attributes
     ----------
@@ -87,11 +87,11 @@ def count_files(
     paths : sequence of str
         Files and folders, under these paths on every host; also URLs that pyarrow knows.
     schema : Schema
-        The cluster's.
+        The cluster's schema.
     event_id : str
-        A column that names events, where there is one; it is no attribute.
+        The event id column, if present; it is not counted as an attribute.
     tasks : int, optional
-        About so many; by size by default.
+        Approximate number of tasks; derived from the input size by default.
 
     Raises
     ------
@@ -151,7 +151,7 @@ def count_batches(
 
 
 def _rebatch(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    """Give the same rows in batches of a good size: Spark's are of 10,000 rows, or whatever was asked for."""
+    """Regroup Spark's batches (10,000 rows by default) into batches of up to `EVENTS_PER_BATCH` rows."""
     held: list[pa.RecordBatch] = []
     for batch in itertools.chain(batches, [None]):
         if held and (batch is None or sum(one.num_rows for one in held) >= EVENTS_PER_BATCH):
@@ -163,7 +163,7 @@ def _rebatch(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
 
 
 class _TaskCounter:
-    """What one task has counted so far."""
+    """Accumulates the frequencies and rejects of one task."""
 
     def __init__(self, schema: Schema) -> None:
         self.rejects = Rejects()
@@ -206,7 +206,7 @@ def _row(frequencies: Frequencies, rejects: Rejects) -> pa.RecordBatch:
 
 
 def _merged(parts: DataFrame, part_count: int | None) -> Statistics:
-    """Run a job, and merge the results of its tasks; a number that is not known may be large."""
+    """Run a job and merge its partial results; an unknown `part_count` is assumed to be large."""
     if part_count is None or part_count > PARTS_MERGED:
         parts = parts.repartition(PARTS_MERGED if part_count is None else -(-part_count // PARTS_MERGED))
         parts = parts.mapInArrow(merge_parts, _PART)
@@ -226,7 +226,7 @@ def _merged_rows(rows: Iterable[Mapping[str, Any]]) -> tuple[Frequencies, Reject
 
 
 def write_statistics(folder: Path, found: Statistics, schema: Schema, sources: Sequence[str]) -> Path:
-    """Write what ``tune import-statistics`` takes; return the file's path.
+    """Write the file for ``tune import-statistics`` and return its path.
 
     Raises
     ------

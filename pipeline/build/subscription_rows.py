@@ -1,8 +1,7 @@
-"""Subscriptions as rows: prepared tables, or lines of a file as ``load`` takes them.
+"""Reads subscriptions as rows, from prepared tables or from text files in the ``load`` format.
 
-A line that cannot be read becomes a row too, with its error, so that it is put aside like any other bad row.
-A line without an id is named by a digest of its bytes: the same line has the same name wherever it stands,
-so that two equal lines without ids are one subscription, and the second is put aside.
+An unparsable line becomes a row carrying its error and is rejected like any other invalid row. A line without
+an id gets a digest of its bytes as id, so the second of two identical lines is rejected as a duplicate.
 """
 
 from __future__ import annotations
@@ -33,15 +32,15 @@ DIGEST_BYTES = 12
 
 
 def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | None = None) -> DataFrame:
-    """Return the subscriptions of some files, with the name of the file that each is from.
+    """Read subscriptions, adding the source file of each.
 
     Parameters
     ----------
     spark : SparkSession
     paths : sequence of str
-        Of lines where the name ends as `LINE_ENDINGS` (and may be compressed), else of Parquet.
+        Read as text if the name ends in one of `LINE_ENDINGS` (optionally compressed), otherwise as Parquet.
     owner : str, optional
-        Of those that name none.
+        Default owner.
 
     Raises
     ------
@@ -52,7 +51,7 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
     for path in map(absolute, paths):
         try:
             rows = _lines(spark, path) if is_line_file(path) else _table(spark, path)
-            _ = rows.schema  # with Spark Connect nothing is looked at before it is asked for
+            _ = rows.schema  # force analysis, which Spark Connect defers
         except (PySparkException, Py4JError) as error:
             bad = bad_file(error)
             raise CallerError(
@@ -71,7 +70,7 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
 
 
 def _remedy(path: str, has_bad_file: bool) -> str:
-    """Return what to do about a path that cannot be read; one of an unknown ending was taken for Parquet."""
+    """Return the remedy for an unreadable path; unknown extensions were read as Parquet."""
     if not is_line_file(path) and PurePath(path).suffix not in ("", ".parquet"):
         lines, compressed = (", ".join(endings) for endings in (LINE_ENDINGS, COMPRESSED_ENDINGS))
         return f"Text files must end in {lines} (optionally {compressed}); others are read as Parquet."
@@ -79,7 +78,7 @@ def _remedy(path: str, has_bad_file: bool) -> str:
 
 
 def is_line_file(path: str) -> bool:
-    """Say whether a file has a subscription a line, by its name."""
+    """Return whether the file name indicates one subscription per line."""
     for ending in COMPRESSED_ENDINGS:
         path = path.removesuffix(ending)
     return path.endswith(LINE_ENDINGS)
@@ -108,7 +107,7 @@ def rows_of_lines(batch: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def row_of_line(line: bytes, file: str | None = None) -> dict[str, Any]:
-    """Return what a line says as a row, or the line with what is wrong with it."""
+    """Parse a line into a row; an invalid line yields a row with its error."""
     try:
         item = read_item(line, None)
         assert item is not None

@@ -1,7 +1,7 @@
-"""Groups of subscribers on Spark, in the Python workers: record batches in, record batches out.
+"""Executor-side steps of the multicast grouping job, as functions over Arrow record batches.
 
-What an owner is interested in is one row: a name, and a bitmap over the grid's cells. Totals by cell add up,
-whatever the partitions. Nothing here knows Spark.
+Each owner is one row: a name and a bitmap of the grid cells it is interested in. Per-cell totals are
+additive, so partitioning does not affect them. This module does not depend on Spark.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from pubsub_cluster.tuner.multicast.interest import owner_cells, rectangle_cells
 from pubsub_cluster.tuner.multicast.owner_shares import OwnerPartition
 
 REFUSED = -2
-"""The cell of events that were refused; `tuner.multicast.grid.OUTSIDE` is that of those outside the grid."""
+"""Pseudo-cell for refused events; `tuner.multicast.grid.OUTSIDE` is the one for events outside the grid."""
 OWNER_TOTAL = -1
-"""The cell of which `total_batches` tells how many owners there are."""
+"""Pseudo-cell under which `total_batches` reports the number of owners."""
 OWNERS_PER_BATCH = 4_096
 BLOCK_CELLS = 64
 
@@ -39,7 +39,7 @@ MEMBERS = pa.schema([("group", pa.int32()), ("owner", pa.string())])
 
 
 class Layout(NamedTuple):
-    """Whose subscriptions are asked: picklable, and small.
+    """A small, picklable reference to a layout generation.
 
     Attributes
     ----------
@@ -47,7 +47,7 @@ class Layout(NamedTuple):
         A layout folder, under this path on every host.
     generation : int
     share_count : int
-        Each part's owners are divided among so many tasks.
+        Number of tasks that share the owners of each part.
     """
 
     root: str
@@ -78,10 +78,10 @@ def count_batches(batches: Iterable[pa.RecordBatch], grid: Grid, schema: Schema)
 def interest_batches(
     batches: Iterable[pa.RecordBatch], layout: Layout, grid: Grid
 ) -> Iterator[pa.RecordBatch]:
-    """Give owners of a layout's parts with the cells that they are interested in: `OWNER_CELLS`.
+    """Yield the owners of a layout's parts with their cells, as `OWNER_CELLS`.
 
-    Column ``id`` has ``part * share_count + share``. An owner comes once per part in which they have
-    something.
+    Input column ``id`` is ``part * share_count + share``. An owner appears once for each part in which it has
+    subscriptions.
     """
     paths: list[Path] | None = None
     for batch in batches:
@@ -95,10 +95,10 @@ def interest_batches(
 
 
 def rectangle_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.RecordBatch]:
-    """Give owners of rectangles with the cells that they are interested in: `OWNER_CELLS`.
+    """Yield the owners of rectangles with their cells, as `OWNER_CELLS`.
 
-    A row is a rectangle: ``owner``, and ``<attribute>_lo`` and ``<attribute>_hi`` of each attribute of the
-    grid, open below and closed above; null has no end.
+    Each input row has ``owner``, and ``<attribute>_lo`` (exclusive) and ``<attribute>_hi`` (inclusive) for
+    each grid attribute. Null means unbounded.
     """
     for batch in batches:
         names = batch.column("owner").dictionary_encode()
@@ -118,7 +118,7 @@ def _ends(batch: pa.RecordBatch, name: str, free: float) -> F8:
 
 
 def merge_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.RecordBatch]:
-    """Give each owner once, of rows in which those of one owner follow each other: `OWNER_CELLS`."""
+    """Merge adjacent `OWNER_CELLS` rows of the same owner."""
     names: list[str] = []
     held: list[U8] = []
     for batch in batches:
@@ -136,7 +136,7 @@ def merge_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.
 
 
 def total_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.RecordBatch]:
-    """Give `tuner.multicast.groups.CellTotals` of some owners, and their number: `CELL_TOTALS`."""
+    """Yield the per-cell totals and the owner count of a partition, as `CELL_TOTALS`."""
     size = np.zeros(grid.cell_count, np.int64)
     signature = np.zeros((grid.cell_count, 2), np.uint64)
     count = 0
@@ -158,7 +158,7 @@ def total_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.
 
 
 def totals_of(table: pa.Table, grid: Grid) -> tuple[CellTotals, int]:
-    """Return the totals by cell, and the number of owners, of rows added up by cell."""
+    """Convert aggregated `CELL_TOTALS` rows to per-cell totals and the owner count."""
     cell, size, low, high = (table.column(name).to_numpy() for name in CELL_TOTALS.names)
     found = CellTotals(np.zeros(grid.cell_count, np.int64), np.zeros((grid.cell_count, 2), np.uint64))
     is_cell = cell != OWNER_TOTAL
@@ -168,7 +168,7 @@ def totals_of(table: pa.Table, grid: Grid) -> tuple[CellTotals, int]:
 
 
 def kept_batches(batches: Iterable[pa.RecordBatch], grid: Grid, kept: I8) -> Iterator[pa.RecordBatch]:
-    """Give owners with bitmaps over kept cells, those without any left out: `OWNER_CELLS`."""
+    """Restrict `OWNER_CELLS` rows to the kept cells, dropping owners that have none."""
     word, bit = grid.bit_of(kept)
     for batch in batches:
         is_in = ((cells_of(batch, grid)[:, word] >> bit) & np.uint64(1)).astype(np.bool_)
@@ -189,7 +189,7 @@ def kept_members(batch: pa.RecordBatch | pa.Table, kept_count: int) -> U8:
 
 
 def member_batches(batches: Iterable[pa.RecordBatch], group: I4) -> Iterator[pa.RecordBatch]:
-    """Give the members of groups by rows of `kept_batches`: `MEMBERS`."""
+    """Yield `MEMBERS` rows from the output of `kept_batches`."""
     count = int(group.max(initial=-1)) + 1
     is_of = np.zeros((count, len(group)), np.bool_)
     is_of[group, np.arange(len(group))] = True

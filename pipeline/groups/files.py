@@ -1,10 +1,12 @@
-"""Groups of subscribers and files: events from Parquet, groups to JSON and Parquet.
+"""Input and output files of the multicast grouping job.
 
-    OUTPUT/groups.json   the grid, the group of each cell, what each group costs
+Events are read from Parquet. The output is::
+
+    OUTPUT/groups.json   the grid, the group of each cell, the cost of each group
     OUTPUT/members/      Parquet: group int, owner string
 
-The group of an event: `tuner.multicast.grid.Grid.from_json` finds its cell, ``of_cell`` the group; -1 is the
-catch-all set.
+To find an event's group, locate its cell with `tuner.multicast.grid.Grid.from_json` and look it up in
+``of_cell``; -1 is the catch-all set.
 """
 
 from __future__ import annotations
@@ -32,13 +34,13 @@ _RAISED = re.compile(r"[\w.]+(Error|Exception): ")
 
 
 class RejectedFile(NamedTuple):
-    """A file whose events were not looked at.
+    """An input file that was skipped.
 
     Attributes
     ----------
     file : str
     rows : int or None
-        None where that cannot be read.
+        None if the row count is unreadable.
     reason : str
     """
 
@@ -95,15 +97,15 @@ def open_events(
 
 
 def write_groups(found: GroupingResult, output: Path, facts: dict[str, Any]) -> dict[str, Any]:
-    """Write groups and their members; an earlier result is replaced. Return what ``groups.json`` says.
+    """Write groups and members, replacing an earlier result; return the content of ``groups.json``.
 
     Parameters
     ----------
     found : GroupingResult
     output : Path
-        A folder; made if it is not there.
+        Output folder; created if missing.
     facts : dict
-        What else is to be said of them.
+        Extra keys for ``groups.json``.
     """
     check_output(output, output_kinds.GROUPS, inputs_of(found.members))
     output.mkdir(parents=True, exist_ok=True)
@@ -118,7 +120,7 @@ def write_groups(found: GroupingResult, output: Path, facts: dict[str, Any]) -> 
 
 @contextmanager
 def job_errors() -> Iterator[None]:
-    """Turn an error of a job into one that a person can read: what a worker raised, without the way there.
+    """Convert a Spark failure to a `ClusterError` with the worker's message and no stack trace.
 
     Raises
     ------

@@ -1,15 +1,12 @@
-"""Groups of subscribers over large catalogues, as Spark jobs: the same groups as `tuner.multicast.groups`
-forms.
+"""The Spark job that forms multicast groups, with the same result as `tuner.multicast.groups`.
 
-    layout parts --(interest)--> owner, cells --(totals)--> #l(g) and a signature of l(g), by cell
-    events ------(count)-------> events by cell                                           |
-                                                                the cells to be kept <----+
-    owner, cells --(kept)------> owner, kept cells --(at the driver)--> group of each kept cell
-                                                  \\-(members)--------> group, owner
+1. Executors count events per cell and find each owner's cells.
+2. Member counts #l(g) and signatures of l(g) are aggregated per cell.
+3. The driver selects the cells to keep, collects their members and groups the cells.
+4. Executors emit (group, owner) rows.
 
-Owners are divided among the executors, and everything that is added up is a whole number, so the order of
-rows and the number of partitions change nothing. Driver and network see numbers by cell (at most
-`tuner.multicast.grid.CELLS_MAX`) and the kept cells' members, a bit for each cell and owner without names.
+All sums are integers, so row order and partitioning do not affect the result. The driver receives only
+per-cell totals (at most `tuner.multicast.grid.CELLS_MAX`) and one bit per kept cell and owner.
 """
 
 from __future__ import annotations
@@ -58,10 +55,10 @@ from pubsub_cluster.tuner.multicast.groups import (
 )
 
 SAMPLE_EVENTS = 10_000
-"""The grid's cuts are taken from so many events."""
+"""Number of events sampled to choose the grid's cuts."""
 SAMPLE_SEED = 1
 DRIVER_BYTES_MAX = 1 << 30
-"""The kept cells' members at the driver: 6,000 cells of 1.4 million owners."""
+"""Limit on membership bitmaps at the driver: enough for 6,000 cells and 1.4 million owners."""
 
 OWNER_CELLS_TYPE = "owner string, cells binary"
 ProgressCallback = Callable[[str], None]
@@ -72,7 +69,7 @@ def _ignore_progress(_: str) -> None:
 
 
 class CellWeights(NamedTuple):
-    """Where events lie.
+    """The distribution of events over grid cells.
 
     Attributes
     ----------
@@ -81,7 +78,7 @@ class CellWeights(NamedTuple):
     event_count : int
         All events but refused ones.
     refused : int
-        Events that break the schema; they count nowhere.
+        Events that violate the schema; excluded from the other counts.
     """
 
     weight: F8
@@ -90,7 +87,7 @@ class CellWeights(NamedTuple):
 
 
 class GroupingResult(NamedTuple):
-    """Groups of a catalogue's owners.
+    """The multicast groups of a catalogue's owners.
 
     Attributes
     ----------
@@ -101,7 +98,7 @@ class GroupingResult(NamedTuple):
         Owners with an interest in some cell.
     events : CellWeights
     kept : DataFrame
-        What `members` is made of; persisted until `release`.
+        The source of `members`; persisted until `release`.
     """
 
     groups: Groups
@@ -111,7 +108,7 @@ class GroupingResult(NamedTuple):
     kept: DataFrame
 
     def release(self) -> None:
-        """Let go of what is persisted; `members` would be made of the layout again."""
+        """Unpersist the cached data; using `members` afterwards recomputes it."""
         self.kept.unpersist()
 
 
@@ -122,15 +119,14 @@ def choose_grid(
     cells: int = CELLS_PER_ATTRIBUTE_DEFAULT,
     spacing: Spacing = "quantile",
 ) -> Grid:
-    """Return a grid that suits a random sample of events, which are brought to the driver.
+    """Choose a grid from a random sample of events collected on the driver.
 
-    The sample is the same for the same events in the same partitions; see
-    `tuner.multicast.grid.grid_of_sample`.
+    The sample is deterministic for a given partitioning. See `tuner.multicast.grid.grid_of_sample`.
 
     Raises
     ------
     CallerError
-        An attribute is no column, or has no value in any sampled event.
+        An attribute has no column, or no value in any sampled event.
     EventError
         All sampled events break the schema.
     LimitError
@@ -150,7 +146,7 @@ def weigh_cells(events: DataFrame, grid: Grid, schema: Schema = EMPTY_SCHEMA) ->
     Raises
     ------
     CallerError
-        An attribute of the grid is no column.
+        A grid attribute has no column.
     """
     picked = _picked(events, [dimension.attribute for dimension in grid.dimensions])
     counted = picked.mapInArrow(partial(count_batches, grid=grid, schema=schema), "cell long, count long")
@@ -166,7 +162,7 @@ def weigh_cells(events: DataFrame, grid: Grid, schema: Schema = EMPTY_SCHEMA) ->
 def layout_interests(
     session: SparkSession, layout: LayoutGeneration, grid: Grid, tasks: int | None = None
 ) -> DataFrame:
-    """Return each owner's cells: ``owner string, cells binary``, an owner once.
+    """Return one ``owner string, cells binary`` row per owner.
 
     Parameters
     ----------
@@ -175,7 +171,7 @@ def layout_interests(
         Under the same path on every host.
     grid : Grid
     tasks : int, optional
-        Among so many the work is divided at least; as many as a shuffle has partitions by default.
+        Minimum number of tasks; defaults to the number of shuffle partitions.
     """
     tasks = tasks or int(session.conf.get("spark.sql.shuffle.partitions") or 1)
     shares = -(-tasks // len(layout.parts)) if layout.parts else 1
@@ -230,11 +226,11 @@ def find_groups(
     Parameters
     ----------
     events : DataFrame
-        A column per attribute; what events are like.
+        Representative events, one column per attribute.
     layout : path or LayoutGeneration
         A folder of ``pipeline build``, under this path on every host.
     attributes : sequence of str
-        Of the grid.
+        The grid's attributes.
     options : GroupOptions
     cells, spacing
         As for `choose_grid`.
@@ -243,12 +239,12 @@ def find_groups(
     driver_bytes_max : int
         As for `group_owners`.
     tell : callable, optional
-        Is told what is being done.
+        Called with the name of each stage.
 
     Raises
     ------
     CallerError
-        An option is out of range, an attribute is no column or has no values.
+        An option is out of range, or an attribute has no column or no values.
     LimitError
         The grid would have too many cells, or the kept ones' members are too large for the driver.
     StoreError
@@ -279,15 +275,14 @@ def group_owners(
     Parameters
     ----------
     interests : DataFrame
-        ``owner string, cells binary``, an owner once; kept in the executors' memory or on their disks
-        meanwhile.
+        One ``owner string, cells binary`` row per owner; persisted during the call.
     grid : Grid
     weights : CellWeights
     options : GroupOptions
     driver_bytes_max : int
-        The kept cells' members, which come to the driver, may not be larger.
+        Size limit for the membership bitmaps collected on the driver.
     tell : callable, optional
-        Is told what is being done.
+        Called with the name of each stage.
 
     Raises
     ------
@@ -324,7 +319,7 @@ def _persisted(table: DataFrame) -> Iterator[DataFrame]:
 
 
 def _totals(interests: DataFrame, grid: Grid) -> tuple[CellTotals, int]:
-    """Return what is known of the members of all cells, and the number of owners."""
+    """Return the per-cell totals and the number of owners."""
     parts = interests.mapInArrow(
         partial(total_batches, grid=grid), "cell long, size long, low long, high long"
     )
@@ -353,7 +348,7 @@ def _form(
 
 
 def _picked(table: DataFrame, names: Sequence[str]) -> DataFrame:
-    """Return some columns; decimals, which events have no kind for, as doubles."""
+    """Select columns, casting decimals to doubles because events have no decimal type."""
     missing = [name for name in names if name not in table.columns]
     if missing:
         raise CallerError(f"there is no column {missing[0]!r}", seen=table.columns)

@@ -1,7 +1,7 @@
-"""Events that are lines of JSON: read by the code that reads them in the cluster, batch by batch.
+"""Converts JSON lines to a table of events, using the cluster's own validation.
 
-A line of JSON has a value of any type under any name, so it is no row of a table yet, and what it says is a
-question to the language. What comes out is a table: one value per attribute, the values as they were given.
+JSON values are untyped, so they are checked by `language` rather than by Spark expressions. The resulting
+table has one value per attribute.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ class LineReader:
     schema : Schema
     limits : Limits
     mapping : dict of str to str, optional
-        New names by old ones; a member of an object is named by its path, ``payload.user``.
+        Maps old names to new ones. Nested fields are named by path, such as ``payload.user``.
     id_name : str, optional
-        The member (by its new name) that names the event: a column of text of its own.
+        The event id field, after mapping; it becomes a string column.
     """
 
     def __init__(
@@ -112,7 +112,7 @@ class LineReader:
 
     @property
     def spark_schema(self) -> str:
-        """The same for Spark."""
+        """`columns` as a Spark DDL string."""
         ids = [f"`{self._id_name}` string"] if self._id_name else []
         values = [
             f"`{each.name.replace('`', '``')}` {SPARK_TYPES.get(each.domain, 'string')}"
@@ -122,7 +122,7 @@ class LineReader:
         return ", ".join(["_file string, _block long, _index long", *ids, *values, problems])
 
     def table(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """Return lines (column ``line``, bytes) with their places as events; blank lines are left out."""
+        """Parse the binary ``line`` column into events, keeping row positions and skipping blank lines."""
         lines = batch.column("line").to_pylist()
         kept = [i for i, line in enumerate(lines) if line and line.strip()]
         read = [self.read(lines[i].strip()) for i in kept]
@@ -140,7 +140,7 @@ class LineReader:
 def reader_of_lines(
     schema: Schema, limits: Limits, mapping: dict[str, str], id_name: str | None
 ) -> Callable[[Iterable[pa.RecordBatch]], Iterator[pa.RecordBatch]]:
-    """Return what makes tables of the batches of a task, for `DataFrame.mapInArrow`."""
+    """Return a `DataFrame.mapInArrow` function that parses lines into events."""
 
     def tables(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         return map(LineReader(schema, limits, mapping, id_name).table, batches)

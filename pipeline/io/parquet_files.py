@@ -1,4 +1,4 @@
-"""Parquet files as workers read them: found by the driver, opened anywhere, refused with a reason."""
+"""Lists and opens Parquet files with pyarrow, on local or remote file systems."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class ParquetFiles(NamedTuple):
         Raises
         ------
         CallerError
-            None can.
+            No file is readable.
         """
         errors = []
         for path in self.sizes:
@@ -48,12 +48,12 @@ class ParquetFiles(NamedTuple):
 
 
 def find_files(paths: Sequence[str]) -> ParquetFiles:
-    """Return the files at some paths: files as they are, of folders what ends in ``.parquet``.
+    """List the given files, and all ``*.parquet`` files below the given folders.
 
     Raises
     ------
     CallerError
-        There are none.
+        No files were found.
     """
     sizes: dict[str, int] = {}
     for path in map(absolute, paths):
@@ -80,7 +80,7 @@ def open_file(path: str) -> pq.ParquetFile:
 
 
 def _system(path: str) -> tuple[Any, str, str]:
-    """Return the file system of a path, the path there, and what to put in front of others there."""
+    """Return a path's file system, the path within it and its URI prefix."""
     if "://" not in path:
         return pafs.LocalFileSystem(), path, ""
     system, place = pafs.FileSystem.from_uri(path)

@@ -1,4 +1,4 @@
-"""What a job could not use, by file and reason: counted in every task, put together at the end."""
+"""Counts rejected rows by file and reason in each task, and merges the counts."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from typing import Any
 from pubsub_cluster.language.errors import PubSubError
 
 REASONS_MAX = 1_000
-"""Reasons with values of their own, of one task; further ones are record together."""
+"""Distinct reasons tracked per task; further ones are counted together."""
 
 
 class Rejects:
-    """Counts rows by file and reason; the first of each is named."""
+    """Counts rows by file and reason, keeping the first as an example."""
 
     def __init__(self) -> None:
         self._rows: Counter[tuple[str | None, str]] = Counter()
         self._first: dict[tuple[str | None, str], tuple[str | None, str | None]] = {}
 
     def add(self, file: str | None, reason: str, rows: int = 1, first: Any = None, seen: Any = None) -> None:
-        """Count rows of a file (None: of a DataFrame)."""
+        """Count rejected rows; `file` is None for a DataFrame."""
         key = file, reason if len(self._rows) < REASONS_MAX else "many different reasons"
         self._rows[key] += rows
         shown = (None if first is None else str(first), None if seen is None else str(seen)[:200])
@@ -33,17 +33,17 @@ class Rejects:
             self.add(file, error.condition, 1, names[at], error.seen)
 
     def add_lines(self, lines: Iterable[str]) -> None:
-        """Count what other tasks have record."""
+        """Merge the `lines` of other tasks."""
         for line in lines:
             record = json.loads(line)
             self.add(record["file"], record["reason"], record["rows"], record["first"], record["seen"])
 
     def lines(self) -> list[str]:
-        """Return what is record, as JSON: ``file, rows, first, reason, seen``."""
+        """Return `records` as JSON strings."""
         return [json.dumps(record) for record in self.records()]
 
     def records(self) -> list[dict[str, Any]]:
-        """Return what is record, by file and reason."""
+        """Return one record per file and reason: ``file, rows, first, reason, seen``."""
         return [
             {"file": file, "rows": rows, "first": first, "reason": reason, "seen": seen}
             for ((file, reason), rows), (first, seen) in zip(

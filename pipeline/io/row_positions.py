@@ -1,7 +1,7 @@
-"""Paths that mean the same to everybody in a job.
+"""Resolves paths so that they mean the same in every process of a job.
 
-A path is given by whoever starts a job, and read by the JVM and by Python workers, each in a working
-directory of its own: with Spark Connect they are not even children of the process that gave it.
+The driver, the JVM and the Python workers each have their own working directory. With Spark Connect they do
+not even share a parent process.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ _WITH_SCHEME = re.compile(r"[A-Za-z][\w+.-]*:/")
 
 
 def absolute(path: str | Path) -> str:
-    """Return a local path as an absolute one; one with a scheme, as ``s3a://bucket/key``, as it is."""
+    """Make a local path absolute; return a URI such as ``s3a://bucket/key`` unchanged."""
     text = str(path)
     return text if _WITH_SCHEME.match(text) else str(Path(text).absolute())
 
 
 def has_scheme(path: str | Path) -> bool:
-    """Say whether a path is a URI."""
+    """Return whether a path is a URI."""
     return bool(_WITH_SCHEME.match(str(path)))
 
 

@@ -1,4 +1,4 @@
-"""Results as Parquet, written where nothing is yet."""
+"""Writes Parquet output, with a clear error if it already exists."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def write_parquet(table: DataFrame, path: str, mode: str) -> None:
     Raises
     ------
     CallerError
-        There is something already.
+        The output exists and `mode` is ``error``.
     """
     try:
         table.write.mode(mode).parquet(path)

@@ -1,4 +1,4 @@
-"""What an executor does to match a table.
+"""Executor-side code for matching a table.
 
 Start with `task`, then `engine`.
 """

@@ -1,7 +1,7 @@
-"""Events of a DataFrame on their way to a Python worker: few columns out, many attributes again over there.
+"""Packs DataFrame attributes into a few array columns for transfer to Python workers.
 
-Every column of a row costs Spark a call, so attributes of one type travel as one array. The worker takes the
-arrays apart without an object per value.
+Spark pays one call per column and row, so attributes of the same type are sent as one array. Workers unpack
+them without creating a Python object per value.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _OWN = "_own"
 
 
 class ColumnPacking(NamedTuple):
-    """Which attribute lies where.
+    """Maps attributes to packed columns.
 
     Attributes
     ----------
     arrays : dict of str to tuple of str
         Attributes of each array column, in its order.
     single : tuple of str
-        Attributes that travel as they are: lists and structures.
+        Attributes sent unpacked, such as lists and structs.
     """
 
     arrays: dict[str, tuple[str, ...]]
@@ -38,13 +38,13 @@ class ColumnPacking(NamedTuple):
 def pack_columns(
     events: DataFrame, attributes: Collection[str], id_column: str
 ) -> tuple[DataFrame, ColumnPacking]:
-    """Return the events with their id and attributes of one type as one array.
+    """Select the event id and pack attributes into one array per type.
 
     Parameters
     ----------
     events : DataFrame
     attributes : collection of str
-        Those that matter; other columns are left behind.
+        Attributes to keep; other columns are dropped.
     id_column : str
 
     Returns
@@ -85,7 +85,7 @@ def _column(name: str) -> Column:
 
 
 def _placed(field: T.StructField) -> tuple[str, Column] | None:
-    """Return the array that a column travels in, and the column as it goes there."""
+    """Return the name of a column's array and the converted column; None if it is sent unpacked."""
     column, kind = _column(field.name), field.dataType
     if isinstance(kind, T.ByteType | T.ShortType | T.IntegerType):
         return "int", column.cast("int")

@@ -1,7 +1,7 @@
-"""The engine in a Python worker: parts of a layout folder, mapped, and matched as a cluster would.
+"""Runs the matching engine in a Python worker over memory-mapped layout parts.
 
-A host's workers map the same files, so there is one copy of a layout on it, whatever their number. An engine
-stays from task to task, as workers do; a task's own baggage is the folder's path and a number.
+Workers on a host map the same files and so share one copy of the layout. Engines are cached across tasks; a
+task carries only a `Selection`.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.visibility import Visibility
 
 EVENTS_PER_CALL_MAX = 16_384
-"""More gain nothing, and a call's events and matches are in memory together."""
+"""Larger batches are no faster, and a call holds its events and matches in memory together."""
 
 ENGINES_KEPT = 2
-"""Of a worker: the generation in force, and the one before it while a stream changes over."""
+"""Engines cached per worker: the active generation, and the previous one while a stream switches."""
 
 LIMITS = Limits(events_per_batch_max=EVENTS_PER_CALL_MAX, batch_size_bytes_max=1 << 40)
 _GENERATION = 1
 
 
 class Selection(NamedTuple):
-    """What to match with: picklable, and small.
+    """A small, picklable reference to the layout parts to match against.
 
     Attributes
     ----------
@@ -43,7 +43,7 @@ class Selection(NamedTuple):
         A layout folder, as every worker sees it.
     generation : int
     made_ns : int
-        When it was written: a folder that was removed and built again is another one.
+        Modification time of the manifest, to distinguish a folder that was deleted and rebuilt.
     parts : tuple of int
     """
 
@@ -54,7 +54,7 @@ class Selection(NamedTuple):
 
 
 class BatchMatches(NamedTuple):
-    """Matches of some events.
+    """The matches of a batch of events.
 
     Attributes
     ----------
@@ -67,7 +67,7 @@ class BatchMatches(NamedTuple):
     handle : int64[m]
         By event, ascending.
     refused : dict of int to PubSubError
-        Events that match nothing because of what they hold, by position.
+        Errors of invalid events, by position.
     """
 
     event: npt.NDArray[np.int64]
@@ -106,7 +106,7 @@ class PartsEngine:
         events : Payload
             At most `EVENTS_PER_CALL_MAX`.
         at_us : int
-            Time of acceptance: validity is judged by it.
+            Time at which validity windows are evaluated.
         """
         pieces = [
             piece for number, part in enumerate(self.parts) for piece in part.match(events, 0, at_us, number)
@@ -167,7 +167,7 @@ class _Part:
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
     def match(self, events: Payload, first: int, at_us: int, number: int) -> list[BatchMatches]:
-        """Match events, the first of which is `first`; several pieces where they match too much for one."""
+        """Match events numbered from `first`, splitting the batch if it has too many matches."""
         count = events.header["event_count"]
         batch = self.engine.read(events.header, events.buffers, self.counts)
         try:

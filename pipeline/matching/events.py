@@ -1,4 +1,4 @@
-"""Events as they reach a Python worker, as columns or as a JSON document each: a payload either way."""
+"""Converts the events a Python worker receives, as columns or JSON, to payloads."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def json_payload(texts: pa.Array) -> Payload:
     Parameters
     ----------
     texts : pyarrow.Array
-        Of a text type; a null is no event, and is refused as such.
+        Strings; a null is refused as an invalid event.
     """
     values, _ = values_of_arrow("json", texts.fill_null("null"))
     assert isinstance(values, Utf8Values)

@@ -1,8 +1,8 @@
-"""Which worker matches which events against which parts of a catalogue, decided before a job and told.
+"""Plans a matching job: which task matches which events against which catalogue parts.
 
-Where a host's memory has room for the whole layout, every worker maps all of it and sees each event once.
-Where it has not, parts are bundled so that a bundle fits, and every bundle sees all events: the events are
-read (or shuffled) once per bundle. A subscription lies in one part, so the results are simply put together.
+If the whole layout fits in a host's memory, every worker maps all of it and each event is read once.
+Otherwise parts are split into bundles that fit, and events are read or shuffled once per bundle. Each
+subscription is in one part, so results are simply concatenated.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 MEMORY_SHARE = 0.5
-"""Of a host's memory that mapped layouts may take; the rest is for events, results and Spark."""
+"""Fraction of host memory for mapped layouts; the rest is for events, results and Spark."""
 
 TASK_BYTES_MIN, TASK_BYTES_MAX = 4 << 20, 128 << 20
-"""Of files, that a task reads: a task costs about as much as reading a few megabytes."""
+"""Input bytes per task. A task's overhead is about that of reading a few megabytes."""
 
 
 class Plan(NamedTuple):
-    """How a catalogue and events meet.
+    """The division of catalogue parts into bundles.
 
     Attributes
     ----------
     bundles : tuple of tuple of int
         Parts that a worker maps together; one bundle where all fit.
     layout_bytes : int
-        Of all parts.
+        Total size of the parts.
     room_bytes : int
-        What a host has for mapped layouts.
+        Memory budget per host for mapped layouts.
     """
 
     bundles: tuple[tuple[int, ...], ...]
@@ -39,7 +39,7 @@ class Plan(NamedTuple):
     room_bytes: int
 
     def explain(self) -> str:
-        """Say what was chosen, and why."""
+        """Describe the plan and the reason for it."""
         size, room = _mib(self.layout_bytes), _mib(self.room_bytes)
         parts = sum(map(len, self.bundles))
         if len(self.bundles) == 1:
@@ -88,15 +88,16 @@ def choose_plan(generation: LayoutGeneration, room_bytes: int | None = None) -> 
 
 
 class FileSlice(NamedTuple):
-    """Row groups of a Parquet file: those whose middle row lies in a part of it, bytes taken for rows.
+    """A fraction of a Parquet file: the row groups whose middle row falls within it.
 
     Attributes
     ----------
     path : str
     file_idx : int
-        Among all files, by path.
+        Index among all files, sorted by path.
     start, stop : int
-        The part, of `size` bytes; it does not have to say where anything lies in the file.
+        The slice covers rows from ``start / size`` to ``stop / size`` of the file. These are not file
+        offsets.
     size : int
         1 or more.
     """
@@ -108,21 +109,21 @@ class FileSlice(NamedTuple):
     size: int
 
     def has_rows(self, first: int, count: int, total: int) -> bool:
-        """Say whether a row group of `count` rows, of the file's `total`, belongs to the slice."""
+        """Return whether a row group of `count` rows, of the file's `total`, belongs to the slice."""
         return self.start <= (2 * first + count) * self.size // (2 * total) < self.stop
 
 
 def assign_files(sizes: dict[str, int], cores: int, tasks: int | None = None) -> list[list[FileSlice]]:
-    """Deal files to tasks, each the same share of all bytes, whatever the files' sizes.
+    """Split files among tasks so that each reads about the same number of bytes.
 
     Parameters
     ----------
     sizes : dict of str to int
         Bytes by path.
     cores : int
-        Tasks that run at a time: there are as many, or a multiple, so that all cores end together.
+        Concurrent tasks. Large inputs get a multiple of this, so that all cores finish together.
     tasks : int, optional
-        About how many there are to be; by size by default.
+        Approximate number of tasks; derived from the input size by default.
 
     Returns
     -------

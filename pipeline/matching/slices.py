@@ -1,4 +1,4 @@
-"""Slices of Parquet files as tasks read them: row group by row group, and what cannot be read is told."""
+"""Reads slices of Parquet files by row group and reports unreadable data."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pubsub_cluster.pipeline.matching.plan import FileSlice
 def read_slice(
     one: FileSlice, expected: Mapping[str, pa.DataType], rejects: Rejects
 ) -> Iterator[tuple[int, pa.Table]]:
-    """Give each row group of a slice, and the number of its first row in the file.
+    """Yield the first row number and the table of each row group in a slice.
 
     Parameters
     ----------
@@ -22,7 +22,7 @@ def read_slice(
     expected : mapping of str to pyarrow.DataType
         Columns that are read; a file without one of them is left out.
     rejects : Rejects
-        Gets what cannot be read; of a whole file, from its first slice alone.
+        Receives read errors. Only a file's first slice reports errors of the whole file.
     """
     try:
         file = open_file(one.path)
@@ -50,7 +50,7 @@ def read_slice(
 
 
 def lacking_columns(schema: pa.Schema, expected: Mapping[str, pa.DataType]) -> str:
-    """Say what a file lacks of the columns that all must have; empty where nothing."""
+    """Describe missing or mistyped columns; return an empty string if there are none."""
     missing = [name for name in expected if name not in schema.names]
     if missing:
         return f"the file has no column {', '.join(missing[:5])}"

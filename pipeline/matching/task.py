@@ -1,4 +1,4 @@
-"""What matching does in Python workers: batches of events in, batches of matches out."""
+"""The matching tasks run by Python workers: event batches in, match batches out."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ FILE_SHIFT = 40
 
 RESULT_ROWS = 1 << 14
 EVENTS_ENCODED_MAX = 1 << 16
-"""Of a file, encoded at a time and matched in pieces: it costs a few calls per column, and their memory."""
+"""Events encoded at a time; trades per-column call overhead against memory."""
 
 P = ParamSpec("P")
 BUNDLE_COLUMN, JSON_COLUMN = "_bundle", "_json"
 
 
 class MatchOptions(NamedTuple):
-    """What is asked for.
+    """The evaluation time and the optional result columns.
 
     Attributes
     ----------
@@ -50,7 +50,7 @@ class MatchOptions(NamedTuple):
 
 
 class FileEvents(NamedTuple):
-    """What files must have.
+    """The columns required in every input file.
 
     Attributes
     ----------
@@ -63,7 +63,7 @@ class FileEvents(NamedTuple):
 
 
 def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
-    """Put small results together: every batch costs Spark a turn."""
+    """Coalesce small result batches, since Spark has a fixed cost per batch."""
 
     @functools.wraps(work)
     def combined(*args: P.args, **options: P.kwargs) -> Iterator[pa.RecordBatch]:
@@ -89,11 +89,7 @@ def match_batches(
     where: ColumnPacking | None,
     answer: MatchOptions,
 ) -> Iterator[pa.RecordBatch]:
-    """Match batches of packed columns (`pipeline.matching.columns`) or, where `where` is None, of JSON
-    documents.
-
-    The work of a task of `match_events`.
-    """
+    """Run a `match_events` task on packed columns, or on JSON documents if `where` is None."""
     rejects, id_type = Rejects(), pa.int64()
     for batch in batches:
         id_type = batch.column(ID_COLUMN).type

@@ -1,12 +1,10 @@
-"""Domains of a schema as column expressions: what `pubsub_cluster.language` says of a value, said by Spark.
+"""Validates attribute domains with native Spark column expressions.
 
-A raw column becomes a column of the values that an event may have, null where a value is outside its domain,
-and a column of what is wrong, in the very words of `pubsub_cluster.language.events`. Only Spark's own
-expressions are used: nothing is sent to Python.
+Each raw column yields a value column (null where invalid) and a reason column with the same messages as
+`language.schema.events`. No data is sent to Python.
 
-Texts of a file without types (CSV) are *parsed* first: for an integer a whole number (2.0 is one), for a
-float any decimal number, as the nearest double, for a boolean true or false in any case. Typed texts are
-never parsed: a text that spells a number stays a text.
+Text from untyped files (CSV) is parsed first: integers may be written as 2.0, floats round to the nearest
+double, and booleans are true or false in any case. Strings from typed sources are never parsed as numbers.
 """
 
 from __future__ import annotations
@@ -34,14 +32,14 @@ _LISTED = (DomainKind.ENUMERATED, DomainKind.HIERARCHICAL)
 
 
 class CheckedColumn(NamedTuple):
-    """A raw column under a declaration.
+    """A raw column validated against an attribute's domain.
 
     Attributes
     ----------
     value : Column
-        Null where there is none, or none that the domain takes.
+        Null if missing or invalid.
     reason : Column
-        Why not, for values that the domain does not take; asked for these only.
+        The error message; meaningful only for invalid values.
     """
 
     value: Column
@@ -55,13 +53,13 @@ def checked(
     limits: Limits = DEFAULT_LIMITS,
     parse_text: bool = False,
 ) -> CheckedColumn | None:
-    """Return a raw column as values of an attribute; None where the domain takes no value of that type.
+    """Validate a raw column as an attribute; None if the domain does not accept its type.
 
     Parameters
     ----------
     raw : Column
     kind : DataType
-        Of `raw`.
+        Type of `raw`.
     attribute : Attribute
     limits : Limits
         `string_size_bytes_max` applies.
@@ -95,7 +93,7 @@ def types_of(domain: DomainKind) -> str:
 
 
 class _ErrorMessages:
-    """What the language says of bad values of an attribute."""
+    """The cluster's error messages for an attribute, obtained by validating sample bad values."""
 
     def __init__(self, attribute: Attribute, limits: Limits) -> None:
         self._reader = EventReader(Schema((attribute,)), limits)
@@ -125,11 +123,11 @@ class _ErrorMessages:
 
     @property
     def no_unicode(self) -> Column:
-        """Bytes that are no UTF-8."""
+        """Invalid UTF-8."""
         return self._of("\ud800")
 
     def own(self, what: str) -> Column:
-        """What only a table can have."""
+        """A message for an error specific to tables."""
         return F.lit(f"attribute {self._attribute.name!r} {what}")
 
     def _of(self, value: object) -> Column:
@@ -141,13 +139,13 @@ class _ErrorMessages:
 
 
 def _whole(raw: Column, kind: T.DataType) -> Column | None:
-    """Return whole numbers and instants (as microseconds since the epoch) as long."""
+    """Return integers and timestamps (microseconds since the epoch) as long."""
     if isinstance(kind, T.IntegralType):
         return raw.cast("long")
     if isinstance(kind, T.TimestampType):
         return F.unix_micros(raw)
     if isinstance(kind, T.TimestampNTZType):
-        # A clock on a wall without a zone: read as UTC, as Arrow and NumPy read it.
+        # A timestamp without a zone is read as UTC, as in Arrow and NumPy.
         epoch = F.lit("1970-01-01T00:00:00").cast("timestamp_ntz")
         return F.timestamp_diff("MICROSECOND", epoch, raw)
     if isinstance(kind, T.DateType):
@@ -207,7 +205,7 @@ def _parsed(text: Column, domain: DomainKind, messages: _ErrorMessages, reason: 
         word = F.lower(F.trim(text))
         return CheckedColumn(F.when(word.isin("true", "false"), word == F.lit("true")), reason)
     if domain is DomainKind.INTEGER:
-        # Others write whole numbers as 2.0, where some of the column are missing.
+        # Some tools write integers as 2.0 when a column has missing values.
         without_point = F.regexp_replace(text, POINT_ZERO, "$1").try_cast("long")
         return CheckedColumn(F.coalesce(text.try_cast("long"), without_point), reason)
     number = F.when(text.rlike(NUMBER_TEXT), text.try_cast("double"))
@@ -234,7 +232,7 @@ def _timestamp_us(text: Column) -> Column:
     month_days = (
         F.when(month == 2, F.when(is_leap, 29).otherwise(28)).when(month.isin(4, 6, 9, 11), 30).otherwise(31)
     )
-    # From March on, and 400 years later than it is: nothing below is negative.
+    # Start years in March and add 400 so that nothing below is negative.
     shifted = year + 400 - F.when(month <= 2, 1).otherwise(0)
     year_day = F.floor((153 * ((month + 9) % 12) + 2) / 5) + day - 1
     days = 365 * shifted + F.floor(shifted / 4) - F.floor(shifted / 100) + F.floor(shifted / 400) + year_day

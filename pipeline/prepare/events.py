@@ -1,4 +1,4 @@
-"""The job that prepares events: raw files in, events and rejects as Parquet out, everything counted."""
+"""The Spark job that validates raw files and writes events and rejects as Parquet."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ FORMATS = ("csv", "ndjson", "parquet")
 
 
 class PreparedEvents(NamedTuple):
-    """What became of raw files.
+    """The summary of a `prepare_events` run.
 
     Attributes
     ----------
@@ -50,10 +50,10 @@ class PreparedEvents(NamedTuple):
     files, rows, written, rejected : int
         Files read, rows read of them, events written, and rows rejected.
     reasons : dict of str to int
-        How many values (or records, or files) were rejected for what; a row may have several bad values.
+        Rejected values, records or files by reason; a row may have several bad values.
     bad_files : tuple of BadFile
     left_out : list of str
-        Columns that no attribute is declared for; of NDJSON they are not known.
+        Columns without a declared attribute; not tracked for NDJSON.
     without_column : list of str
         Attributes that no column was found for.
     """
@@ -71,7 +71,7 @@ class PreparedEvents(NamedTuple):
 
 
 class _ValidatedInput(NamedTuple):
-    """A job on its way: rows judged, the files that they come from, and columns that have no counterpart."""
+    """Validated rows, their source, and the unmatched columns and attributes."""
 
     validated: DataFrame
     source: DataFrame
@@ -103,18 +103,18 @@ def prepare_events(
     output : str
         Folder; gets ``events`` and ``rejects``, both Parquet.
     form : str, optional
-        One of `FORMATS`; by default what the files' names say.
+        One of `FORMATS`; inferred from the file names by default.
     mapping : mapping of str to str, optional
-        Names of attributes by names of columns.
+        Maps column names to attribute names.
     id_column : str, optional
-        The column that names events; it becomes `EVENT_ID`.
+        The event id column; renamed to `EVENT_ID`.
     options : mapping of str to str, optional
-        Of Spark's reader.
+        Options for Spark's reader.
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
     on_stage : callable
-        Hears what is being done.
+        Called with the name of each stage.
 
     Raises
     ------
@@ -178,7 +178,7 @@ def _read_and_validate(
 
 
 class _Counts:
-    """Counts what goes through a table on its way to a file."""
+    """Counts total and rejected rows while a DataFrame is written."""
 
     def __init__(self, validated: DataFrame) -> None:
         self._observed = Observation()

@@ -1,8 +1,7 @@
-"""The worked example: a year of flights from New York, five raw tables to one table of events.
+"""Worked example: joins five raw tables of New York flights into one table of events.
 
-Flights are joined with airlines, airports (twice), planes and the weather of the hour, and judged like any
-other raw table. The events are those that the demo makes by itself (`benchmarks.flights.dataset`), and
-`event_id` grows along the file of flights.
+Flights are joined with airlines, airports (twice), planes and hourly weather, then validated like any raw
+table. The events equal those of the demo (`benchmarks.flights.dataset`); `event_id` increases in file order.
 """
 
 from __future__ import annotations
@@ -37,12 +36,12 @@ MISSING = "NA"
 
 
 def joined_flights(flights: DataFrame, tables: dict[str, DataFrame]) -> DataFrame:
-    """Return flights with what the other tables know, columns named as attributes.
+    """Join flights with the other tables and name the columns as attributes.
 
     Parameters
     ----------
     flights : DataFrame
-        As text, with the places of their rows.
+        String columns, with row positions.
     tables : dict of str to DataFrame
         ``airlines``, ``airports``, ``planes`` and ``weather``, likewise. Of several rows with one key the
         first counts.
@@ -61,7 +60,7 @@ def _joined(
     first = table.groupBy(*key).agg(F.min_by(row, F.struct(BLOCK, INDEX)).alias("_row_of"))
     on = [flights[ours] == F.col(f"_key_{ours}") for ours in keys]
     more = [F.col(f"_row_of.{name}").alias(prefix + name) for name in columns]
-    # The flights' own columns of the same names give way: `year` and `hour` of the weather are not asked for.
+    # Select only the requested columns: the weather's `year` and `hour` would clash with the flight's.
     kept = [flights[name] for name in flights.columns]
     return flights.join(F.broadcast(first), on, "left").select(*kept, *more)
 
@@ -82,11 +81,11 @@ def prepare_flights(
     output : str
         Folder; gets ``events`` and ``rejects``.
     folder : Path, optional
-        Of the CSV files; by default inside the installed package. Every executor has to reach it.
+        Folder of the CSV files, readable by every executor; the installed package by default.
     overwrite : bool
         Replace what an earlier run has written.
     on_stage : callable
-        Hears what is being done.
+        Called with the name of each stage.
 
     Raises
     ------
@@ -125,7 +124,7 @@ def prepare_flights(
 
 
 def _unpacked(folder: Path, scratch: Path) -> Path:
-    """Return the file of flights, out of its archive: Spark reads no zip."""
+    """Extract the flights file, since Spark cannot read zip archives."""
     archive = folder / "flights.csv.zip"
     if not archive.is_file():
         return folder / "flights.csv"

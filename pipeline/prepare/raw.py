@@ -1,14 +1,11 @@
-"""Raw files as tables that know where their rows come from, and what becomes of files that cannot be read.
+"""Reads raw files with row positions, and skips and reports unreadable files.
 
-Spark stops a job at a file that it cannot read, and its only other way is to leave out, without a word, what
-it could not read. Here the job is stopped, the file that the error names is put aside with the reason, and
-the job is done again without it: a bad file costs another run, its good rows are not used either, and all
-other files are read in full.
+Spark either fails on an unreadable file or skips data silently. Here the job fails, the file is recorded with
+the cause, and the job is rerun without it. Each bad file costs one rerun, and none of its rows are used.
 
-What is known of a row's place depends on the format. Of Parquet, Spark knows the row. Of text it knows the
-file, the *block* (a large file is read in several) and the order within; rows are numbered from that by
-counting the rows of the blocks before (`numbered`). NDJSON: the line, from 1. CSV: the record, from 1,
-without the header and without blank lines. Of a DataFrame that was not read here nothing is known.
+Spark provides row numbers for Parquet. For text it provides the file, the block and the order within the
+block, from which `numbered` derives them. Numbers start at 1 and count lines for NDJSON, and records without
+the header or blank lines for CSV.
 """
 
 from __future__ import annotations
@@ -49,7 +46,7 @@ class BadFile(NamedTuple):
     file : str
         Path, as `plain_path` writes it.
     cause : str
-        What Spark says.
+        Spark's error message.
     """
 
     file: str
@@ -57,7 +54,7 @@ class BadFile(NamedTuple):
 
 
 def plain_path(text: str) -> str:
-    """Return a path as people write it: that of a local file without its scheme."""
+    """Return a path without percent-encoding or a ``file:`` scheme."""
     return unquote(re.sub(r"^file:/+", "/", text))
 
 
@@ -85,7 +82,7 @@ def format_of(files: Sequence[str]) -> str:
     Raises
     ------
     CallerError
-        The names do not say, or say different things.
+        The extensions are unknown or disagree.
     """
     kinds = {_kind(file) for file in files}
     if len(kinds) == 1 and (kind := kinds.pop()):
@@ -108,7 +105,7 @@ def _kind(file: str) -> str:
 def read_tables(
     spark: SparkSession, files: Sequence[str], form: str, options: Mapping[str, str] | None = None
 ) -> DataFrame:
-    """Return CSV or Parquet files as a table with the places of its rows.
+    """Read CSV or Parquet files, adding row position columns.
 
     Parameters
     ----------
@@ -117,7 +114,7 @@ def read_tables(
     form : str
         ``csv`` or ``parquet``.
     options : mapping of str to str, optional
-        Of Spark's reader: ``sep``, ``nullValue``, ``encoding``...
+        Options for Spark's reader, such as ``sep``, ``nullValue`` and ``encoding``.
     """
     if form == "parquet":
         table = merged_parquet(spark, files, options)
@@ -125,7 +122,7 @@ def read_tables(
     # A quote within quotes is doubled (RFC 4180); Spark's own default is a backslash.
     reader = spark.read.options(**({"escape": '"'} | dict(options or {})))
     reader = reader.options(header=True, columnNameOfCorruptRecord=CORRUPT)
-    # Of files with several headers Spark takes one and reads all by position, unless it is told to look.
+    # By default Spark takes one file's header and reads all other files by position.
     reader = reader.options(enforceSchema=False, columnPruning=False)
     names = reader.csv(list(files)).schema
     return _placed(reader.schema(names.add(CORRUPT, "string")).csv(list(files)))
@@ -139,11 +136,11 @@ def merged_parquet(
     Raises
     ------
     CallerError
-        A column is of several types, none of which holds the others.
+        A column has incompatible types across files.
     """
     try:
         merged = spark.read.options(**(options or {})).option("mergeSchema", True).parquet(*files)
-        _ = merged.schema  # with Spark Connect nothing is looked at before it is asked for
+        _ = merged.schema  # force analysis, which Spark Connect defers
         return merged
     except Exception as error:
         if "[CANNOT_MERGE_SCHEMAS]" not in str(error):
@@ -157,7 +154,7 @@ def merged_parquet(
 
 
 def read_lines(spark: SparkSession, files: Sequence[str]) -> DataFrame:
-    """Return the lines of files, as bytes (column ``line``), with their places."""
+    """Read files into a binary ``line`` column, adding row position columns."""
     lines = _placed(spark.read.option("lineSep", "\n").text(list(files)))
     return lines.select(F.col("value").cast("binary").alias("line"), FILE, BLOCK, INDEX)
 
@@ -202,7 +199,7 @@ def numbered(found: DataFrame, source: DataFrame, file: str = "file", row: str =
 
 
 def without_bad_files(files: Sequence[str], run: Callable[[list[str]], R]) -> tuple[R, list[BadFile]]:
-    """Do a job with files; those that turn out to be unreadable are left out, and it is done again.
+    """Run a job, retrying without each file that turns out to be unreadable.
 
     Raises
     ------
@@ -221,7 +218,7 @@ def without_bad_files(files: Sequence[str], run: Callable[[list[str]], R]) -> tu
                 raise
         bad.append(found)
         if OTHER_HEADER not in found.cause:
-            # The header that others were measured by may have been this file's: they are tried again.
+            # This file may have supplied the reference header, so retry files rejected for theirs.
             bad = [each for each in bad if OTHER_HEADER not in each.cause]
         left_out = {each.file for each in bad}
         good = [file for file in files if file not in left_out]

@@ -1,9 +1,8 @@
-"""The job that prepares subscriptions: lines or rows in; judged, normalised and without repeats out.
+"""The Spark job that validates, normalises and deduplicates subscriptions.
 
-A line is what `load` takes (`protocol.subscription_lines`); what may stand is judged as the cluster
-judges it. Of several subscriptions with one id the first stays, in the order of files and lines, as it
-would be loaded; with `replace` the last one, as ``load --replace`` leaves it. A line without an id gets the
-name of its file and its number.
+Lines use the ``load`` format (`protocol.subscription_lines`) and the cluster's validation. For duplicate ids
+the first in file and line order is kept, or the last with `replace`, as ``load`` does. A missing id defaults
+to the file name and line number.
 """
 
 from __future__ import annotations
@@ -61,19 +60,19 @@ _SPARK_TYPES = {pa.string(): "string", pa.int64(): "long"}
 _SPARK = ", ".join(f"{name} {_SPARK_TYPES[kind]}" for name, kind in [*PLACES, *PREPARED, *REFUSED])
 REJECTS = ("file", "row", "line", "error", "code")
 
-# File, number, what is shown of it when it is refused, and what reads it.
+# File, row number, text to show if the row is rejected, and a function that parses it.
 _InputRow: TypeAlias = tuple[str | None, int | None, Any, Callable[[], dict[str, Any] | None]]
 
 
 class PreparedSubscriptions(NamedTuple):
-    """What became of lines or rows.
+    """The summary of a `prepare_subscriptions` run.
 
     Attributes
     ----------
     subscriptions, rejects : str
         Paths of the Parquet files.
     files, read, written, rejected : int
-        Files, subscriptions read of them (blank lines are none), written and rejected.
+        Numbers of files, and of subscriptions read, written and rejected. Blank lines are not counted.
     codes : dict of str to int
         How many were rejected, by the error's code.
     bad_files : tuple of BadFile
@@ -90,14 +89,14 @@ class PreparedSubscriptions(NamedTuple):
 
 
 class SubscriptionPreparer:
-    """Judges and normalises subscriptions under one schema and its limits.
+    """Validates and normalises subscriptions against a schema and limits.
 
     Parameters
     ----------
     schema : Schema
     limits : Limits
     owner : str, optional
-        Of those that name none.
+        Default owner.
     """
 
     def __init__(self, schema: Schema, limits: Limits = DEFAULT_LIMITS, owner: str | None = None) -> None:
@@ -114,12 +113,12 @@ class SubscriptionPreparer:
         item : dict
             As `read_item` gives it.
         place : str
-            Its id, if it has none.
+            Default id.
 
         Raises
         ------
         CallerError
-            It cannot stand.
+            The subscription is invalid.
         """
         given = item.get("id")
         name = check_name(place if given is None else given, what="subscription id", limits=self._limits)
@@ -147,7 +146,7 @@ class SubscriptionPreparer:
         )
 
     def rows(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """Prepare rows: columns ``expr``, what else there is of a subscription, and `PLACES`."""
+        """Prepare rows with ``expr``, optional subscription columns and `PLACES`."""
         names = [name for name in ("expr", *OPTIONAL_KEYS) if name in batch.schema.names]
         columns = [_given(batch, name) for name in names]
         rows = [dict(zip(names, values, strict=True)) for values in zip(*columns, strict=True)]
@@ -191,7 +190,7 @@ class SubscriptionPreparer:
 def preparer(
     schema: Schema, limits: Limits, owner: str | None, form: str
 ) -> Callable[[Iterable[pa.RecordBatch]], Iterator[pa.RecordBatch]]:
-    """Return what prepares the batches of a task, for `DataFrame.mapInArrow`; a task makes its own reader."""
+    """Return a `DataFrame.mapInArrow` function that prepares subscriptions, with one reader per task."""
 
     def prepare(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         mine = SubscriptionPreparer(schema, limits, owner)
@@ -201,13 +200,13 @@ def preparer(
 
 
 def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
-    """Refuse all but one of the subscriptions that have one id: the first, or with `replace` the last."""
+    """Reject duplicate ids, keeping the first, or the last with `replace`."""
     error = DuplicateIdError(
         f"{'a later' if replace else 'an earlier'} line has this id",
         remedy="Use unique ids; only one is kept.",
     )
     order = [F.desc(FILE), F.desc(ROW)] if replace else [F.asc(FILE), F.asc(ROW)]
-    # Those that are refused already have no id: each stays by itself, or they would all go to one task.
+    # Rejected rows have no id. Give each its own key so that they do not all go to one task.
     alone = F.concat_ws(":", F.lit("refused"), FILE, ROW)
     by_id = Window.partitionBy(F.col("id").isNull(), F.coalesce("id", alone)).orderBy(*order)
     is_repeat = F.col("id").isNotNull() & (F.col("_nth") > 1)
@@ -248,7 +247,7 @@ def prepare_subscriptions(
     inputs_in_result: bool = False,
     on_stage: Callable[[str], None] = lambda _: None,
 ) -> PreparedSubscriptions:
-    """Read files of subscriptions, write those that can stand and those that cannot.
+    """Read subscription files and write valid and rejected subscriptions separately.
 
     Parameters
     ----------
@@ -259,18 +258,18 @@ def prepare_subscriptions(
     output : str
         Folder; gets ``subscriptions`` and ``rejects``, both Parquet.
     form : str, optional
-        ``ndjson`` (any lines that `load` takes) or ``parquet``; by default what the files' names say.
+        ``ndjson`` (any lines that ``load`` accepts) or ``parquet``; inferred from the file names by default.
     owner : str, optional
-        Of those that name none.
+        Default owner.
     replace : bool
-        Of several with one id the last stays; the first by default.
+        Keep the last of duplicate ids instead of the first.
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
     inputs_in_result : bool
         The caller generated the files as a part of this result, so they may lie in `output`.
     on_stage : callable
-        Hears what is being done.
+        Called with the name of each stage.
 
     Raises
     ------
@@ -289,7 +288,7 @@ def prepare_subscriptions(
     def run(good: list[str]) -> tuple[DataFrame, dict[str, int]]:
         nonlocal mode
         on_stage("validating subscriptions")
-        # Judged once and then written to two places.
+        # Persisted because the result is written to two outputs.
         validated = read_subscriptions(spark, good, form).mapInArrow(work, _SPARK)
         outcome = reject_duplicates(validated, replace).persist()
         seen = Observation()
@@ -322,7 +321,7 @@ def prepare_subscriptions(
 
 
 def _given(batch: pa.RecordBatch, name: str) -> list[Any]:
-    """Return a column as Python values; instants as microseconds."""
+    """Return a column as Python values, with timestamps as microseconds."""
     column = batch.column(name)
     if pa.types.is_timestamp(column.type):
         column = column.cast(pa.timestamp("us", column.type.tz), safe=False).cast(pa.int64())

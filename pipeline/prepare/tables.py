@@ -1,12 +1,13 @@
-"""Raw tables to events: columns mapped to a schema's attributes, values judged, what is bad put aside.
+"""DataFrame transforms that map raw columns to attributes and validate their values.
 
-    judged = raw.transform(map_columns({"from": "origin"})).transform(validate(schema))
-    judged.transform(good_events)      a column per attribute, null where there is no value
-    judged.transform(rejected_values)  file, row, column, reason, value: one for everything that is wrong
+For example::
 
-Every function here takes and gives DataFrames. An event with a bad value is rejected whole, as the cluster
-refuses it. Columns whose names begin with an underscore say where a row comes from; `pipeline.prepare.raw`
-adds them. Attributes that the schema does not declare are left out.
+    validated = raw.transform(map_columns({"from": "origin"})).transform(validate(schema))
+    validated.transform(good_events)      # one column per attribute, null if missing
+    validated.transform(rejected_values)  # file, row, column, reason, value
+
+As in the cluster, one invalid value rejects the whole event. Columns starting with an underscore hold row
+positions (`pipeline.prepare.raw`). Undeclared attributes are dropped.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from pubsub_cluster.pipeline.prepare.domains import CheckedColumn, checked, type
 
 FILE, ROW, BLOCK, INDEX = "_file", "_row", "_block", "_index"
 CORRUPT = "_corrupt"
-"""The record as it stands, where its fields are not those of the header."""
+"""Column holding the raw record when its fields do not match the header."""
 PROBLEMS, REJECTED = "_problems", "_rejected"
 PLACE = (FILE, ROW, BLOCK, INDEX)
 EVENT_ID = "event_id"
@@ -79,11 +80,10 @@ def map_columns(mapping: Mapping[str, str]) -> Transform:
 
 
 def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool = False) -> Transform:
-    """Return a transform that judges values.
+    """Return a transform that validates values.
 
-    It gives a column per declared attribute that the table has, of the type that events have, null where the
-    value is missing or bad; `event_id` and the place of the row, where there are any; `REJECTED`, and
-    `PROBLEMS`, which costs nothing where nobody looks at it.
+    Its output has a typed column for each declared attribute in the table (null if missing or invalid),
+    `event_id` and row positions if present, `REJECTED`, and `PROBLEMS`, which is computed only if read.
 
     Parameters
     ----------
@@ -91,14 +91,13 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
         At least one attribute.
     limits : Limits
     parse_text : bool
-        Read numbers and booleans from text columns, as a file without types needs it.
+        Parse numbers and booleans from strings, for untyped files.
 
     Raises
     ------
     CallerError
-        The schema has event types, which are judged by the cluster alone.
-        (By the transform.) The table has none of the attributes, or a column is of a type of which its
-        attribute's domain takes no value.
+        The schema has event types, which only the cluster validates. The transform raises it if the table has
+        no declared attribute or a column's type does not fit its domain.
     """
 
     if schema.types is not None:
@@ -119,8 +118,8 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
                 limit=sorted(schema.names),
                 remedy="Map its columns: --map OLD=NEW",
             )
-        # Step by step, each value said once: said again in every condition, the code that Spark makes of
-        # forty attributes grows past its bounds and is not compiled.
+        # Name each value once, in its own projection. Inlined into every condition, forty attributes exceed
+        # the size limit of Spark's generated code, which then is not compiled.
         kept = [name for name in (*PLACE, EVENT_ID) if name in found and name not in schema.names]
         record = [F.col(CORRUPT)] if CORRUPT in found else []
         raws = [found[each.name][0].alias(f"_raw{number}") for number, each in enumerate(attributes)]
@@ -166,21 +165,20 @@ def _checked(
 
 
 def good_events(validated: DataFrame) -> DataFrame:
-    """Return the events that may be published, of what `validate` gave."""
+    """Return the valid events from the output of `validate`."""
     good = validated.filter(~F.col(REJECTED))
     return good.select([F.col(_quoted(name)) for name in validated.columns if not name.startswith("_")])
 
 
 def rejected_values(validated: DataFrame) -> DataFrame:
-    """Return everything that is wrong, of what `validate` gave, and where; columns as in `REJECTS`.
+    """Return one `REJECTS` row per problem in the output of `validate`.
 
-    What the table does not say of a place is null: a DataFrame that was not read from files has neither files
-    nor rows. `BLOCK` and `INDEX` are kept, for `pipeline.prepare.raw.numbered`.
+    File and row are null if unknown. `BLOCK` and `INDEX` are kept for `pipeline.prepare.raw.numbered`.
     """
     file = F.col(FILE) if FILE in validated.columns else F.lit(None).cast("string")
     row = F.col(ROW) if ROW in validated.columns else F.lit(None).cast("long")
     kept = [name for name in (BLOCK, INDEX) if name in validated.columns]
-    # Counting is a fence: a condition would else be pushed down to the files, all of its values said again.
+    # The observation blocks filter pushdown, which would inline every value expression again.
     fenced = validated.observe("rejects", F.count(F.lit(1)).alias("rows")).filter(REJECTED)
     each = fenced.select(file.alias("file"), row.alias("row"), *kept, F.explode(PROBLEMS).alias("one"))
     return each.select("file", "row", *kept, "one.column", "one.reason", "one.value")

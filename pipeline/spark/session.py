@@ -1,6 +1,6 @@
-"""The session that the command line uses: that of ``spark-submit`` or Spark Connect, else a local one.
+"""The Spark session for the command line: from ``spark-submit`` or Spark Connect, otherwise local.
 
-Functions of the pipeline take a session, or find the active one; none of them makes one.
+The other pipeline modules never create a session.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ LOCAL_OPTIONS: Options = {
     "spark.ui.showConsoleProgress": "false",
     "spark.driver.host": "127.0.0.1",
     "spark.driver.bindAddress": "127.0.0.1",
-    "spark.log.level": "FATAL",  # what fails a job is raised, and reported by whoever asked for it
+    "spark.log.level": "FATAL",  # job failures are raised and reported by the caller
     # Stopping a query with a Python source overflows the default stack in Spark's own expression parser.
     "spark.driver.extraJavaOptions": "-Xss8m",
 }
@@ -33,21 +33,21 @@ TASK_FAILURES_MAX = 4
 
 SUBMITTED_VARIABLES = ("SPARK_REMOTE", "PYSPARK_GATEWAY_PORT", "SPARK_ENV_LOADED")
 LOCAL_REMOTE = "local"
-"""How ``SPARK_REMOTE`` begins where pyspark starts the server of Spark Connect itself, in this process."""
+"""Prefix of ``SPARK_REMOTE`` when pyspark starts its own Spark Connect server."""
 
 
 def get_session(cores: int | None = None) -> SparkSession:
-    """Return the session that this process was submitted to or has, else make a local one.
+    """Return the active or submitted session, or start a local one.
 
     Parameters
     ----------
     cores : int, optional
-        Of a local one; all by default.
+        Cores for a local session; all by default.
 
     Raises
     ------
     StartError
-        There is no Java for a local one.
+        A local session is needed and Java is missing.
     """
     active = SparkSession.getActiveSession()
     if active is not None:
@@ -90,8 +90,8 @@ def _local_options(cores: int | None) -> Options:
 
 
 def _prepare_for_jvm() -> None:
-    """Set what a JVM that is started from here inherits, where nobody has set it."""
-    # Else it runs the path's `python3`, which lacks our packages.
+    """Set the environment variables that a child JVM needs."""
+    # Otherwise Spark runs `python3` from the PATH, which lacks our packages.
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
     folder = Path(tempfile.mkdtemp(prefix="pubsub-cluster-java-"))

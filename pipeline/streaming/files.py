@@ -1,7 +1,7 @@
-"""A stream of Parquet files, not of their rows: workers read them, and one that cannot be read is told.
+"""Streams the paths of arriving Parquet files, for workers to read.
 
-Spark's own reader would end the stream at such a file. A row of this stream is a file; which files a
-micro-batch has is in Spark's checkpoint, so a replay has the same.
+Spark's own reader would end the stream at an unreadable file; workers report it instead. The checkpoint
+records the files of each micro-batch, so a replay gets the same ones.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _LOCAL = re.compile(r"file:/+")
 
 
 def stream_files(session: SparkSession, folder: str, files_max: int | None = None) -> DataFrame:
-    """Return the ``*.parquet`` that arrive in a folder and below it, as a stream; nothing of them is read.
+    """Stream the paths and sizes of ``*.parquet`` files arriving below a folder.
 
     Parameters
     ----------
     session : SparkSession
     folder : str
     files_max : int, optional
-        Of a micro-batch.
+        Maximum files per micro-batch.
     """
     reader = session.readStream.format("binaryFile").schema(_FILE)
     reader = reader.option("pathGlobFilter", f"*{SUFFIX}").option("recursiveFileLookup", "true")
@@ -39,7 +39,7 @@ def stream_files(session: SparkSession, folder: str, files_max: int | None = Non
 
 
 def arrived_files(files: DataFrame) -> tuple[dict[str, int], int]:
-    """Return the files of a micro-batch, bytes by path, and how many events they say that they have."""
+    """Return a micro-batch's file sizes by path, and its event count from the Parquet footers."""
     found = files.mapInArrow(_count_events, _FOUND_TYPE).collect()
     return {row["path"]: row["size"] for row in found}, sum(row["events"] for row in found)
 
@@ -56,4 +56,4 @@ def _events_of(path: str) -> int:
         with open_file(path) as file:
             return int(file.metadata.num_rows)
     except FILE_ERRORS:
-        return 0  # matching tells of it
+        return 0  # matching reports the file

@@ -1,10 +1,11 @@
-"""What a stream knows of its micro-batches beyond Spark's checkpoint: which generation, and what time.
+"""Records the layout generation and evaluation time of each micro-batch.
+
+Spark's checkpoint fixes the events of a replay. Identical matches also need the same catalogue and time, so
+both are written durably before matching, to files such as::
 
     CHECKPOINT/pubsub_cluster/batch-000000000007.json
 
-Spark's checkpoint says which events a micro-batch has; a replay of it after a kill has the same. For the same
-matches it needs the same catalogue and the same time of acceptance as well: they are written down, durably,
-before anything is matched. When the result is written the record says what came of it, for whoever watches.
+The outcome is added afterwards for progress reporting.
 """
 
 from __future__ import annotations
@@ -20,30 +21,30 @@ from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, open_folder
 RECORDS_DIR = "pubsub_cluster"
 REJECTS_RECORDED_MAX = 20
 RECORDS_KEPT = 1_000
-"""Only the newest is ever needed again: it is the one that can be replayed."""
+"""Only the newest record is needed for a replay."""
 
 
 class BatchRecord(NamedTuple):
-    """A micro-batch.
+    """The inputs and outcome of a micro-batch.
 
     Attributes
     ----------
     batch_id : int
-        Spark's.
+        Spark's micro-batch id.
     layout : str
         The layout folder.
     generation : int
-        Of that folder.
+        The layout generation used.
     at_us : int
         Time of acceptance of its events, microseconds since the epoch.
     events, matches, rejected_rows : int
         0 while it is not finished.
     seconds : float
-        That it took.
+        Duration.
     finished : bool
         Its result is written. Spark's own commit follows: it may yet be replayed, with the same result.
     rejects : tuple of dict
-        What could not be matched, by file and reason (`pipeline.results`); the first of it.
+        The first rejects, by file and reason (`pipeline.results`).
     """
 
     batch_id: int
@@ -61,7 +62,7 @@ class BatchRecord(NamedTuple):
 def begin_batch(
     checkpoint: Path, batch_id: int, layout: Path, at_us: int
 ) -> tuple[BatchRecord, LayoutGeneration]:
-    """Return what a micro-batch is to be matched with: as recorded, or else what is in force, now recorded.
+    """Return a micro-batch's record and generation; a new batch records the active generation.
 
     Parameters
     ----------
@@ -75,7 +76,7 @@ def begin_batch(
     Raises
     ------
     StoreError
-        There is no layout, or no longer the one that the batch was begun with; or the record is damaged.
+        The layout or the recorded generation is missing, or the record is damaged.
     """
     record = read_batch(checkpoint, batch_id)
     if record is None:
@@ -105,12 +106,12 @@ def begin_batch(
 
 
 class FinishedBatches:
-    """Tells of micro-batches as their results are written.
+    """Polls a checkpoint for newly finished micro-batches.
 
     Parameters
     ----------
     checkpoint : Path
-        What has finished before this is made is not told of, unless it is replayed.
+        Batches that had already finished are not reported unless they are replayed.
     """
 
     def __init__(self, checkpoint: Path) -> None:

@@ -1,11 +1,11 @@
-"""An owner's notifications as a stream of Spark.
+"""Reads an owner's notifications as a Spark stream, at most once.
 
-The reader listens in a process of the driver's host from the query's start on. Notifications are live: the
-cluster keeps none for an owner who is away. So this source is at most once, and says what it lost where it
-knows: ``dropped`` of a row counts what the cluster or this reader, whose queue is bounded, had to drop
-directly before it. A micro-batch that was begun but not finished when the query was stopped is gone, for its
-notifications were in that process only; the query that goes on from the checkpoint gets one row in its place,
-with the count in ``dropped`` and no event. What was published while nobody listened is nowhere counted.
+The reader listens on the driver's host from the start of the query. Notifications published while it is not
+listening are neither kept nor counted. A row's ``dropped`` counts those that the cluster or the reader's
+bounded queue discarded just before it.
+
+A micro-batch interrupted by a stop is lost, because it existed only in memory. After a restart it is replaced
+by one row with the count in ``dropped`` and no event.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Row = tuple[Any, ...]
 
 
 class NotificationReader(SimpleDataSourceStreamReader):
-    """Gives what has come since the last time; an offset counts the notifications taken so far.
+    """The stream reader; its offset is the number of notifications consumed.
 
     Parameters
     ----------
@@ -49,12 +49,12 @@ class NotificationReader(SimpleDataSourceStreamReader):
         return {"taken": 0}
 
     def read(self, start: dict[str, int]) -> tuple[Iterator[Row], dict[str, int]]:
-        """Return what has come."""
+        """Return the queued notifications and the new offset."""
         rows = [_row_of(one) for one in self._queue().take(ROWS_PER_READ_MAX)]
         return iter(rows), {"taken": start["taken"] + len(rows)}
 
     def readBetweenOffsets(self, start: dict[str, int], end: dict[str, int]) -> Iterator[Row]:
-        """Tell of what is gone: asked for after a restart, and, of nothing, at the beginning."""
+        """Report a replayed range as lost. Spark also calls this with an empty range at the start."""
         lost = end["taken"] - start["taken"]
         return iter([(self._owner, *[None] * 7, lost)] if lost else [])
 
@@ -65,7 +65,7 @@ class NotificationReader(SimpleDataSourceStreamReader):
 
 
 class BackgroundListener:
-    """Listens in a thread, which has a client of its own, and ends with the process.
+    """Queues notifications from a daemon thread with its own client.
 
     Raises
     ------
@@ -82,7 +82,7 @@ class BackgroundListener:
         self._check()
 
     def take(self, count_max: int) -> list[Notification]:
-        """Return what has come, and do not wait for more; raises what has ended the listening."""
+        """Return queued notifications without blocking; re-raise the listener thread's error."""
         self._check()
         return [self._queued.popleft() for _ in range(min(count_max, len(self._queued)))]
 
@@ -99,7 +99,7 @@ class BackgroundListener:
                 self._begun.set()
                 for notification in listener:
                     self._queued.put(notification)
-        except BaseException as error:  # told by the thread that reads
+        except BaseException as error:  # re-raised in the reading thread
             self._error = error
         finally:
             self._begun.set()

@@ -1,20 +1,17 @@
-"""Publishing rows from Spark's tasks, so that a task that is repeated does not match its events again.
+"""Publishes rows from Spark tasks, with batch ids that make retries idempotent.
 
-A batch's id is made of the job, the partition, the row it begins with and its content. A task that is tried
-again publishes the same ids, and the cluster answers from what it remembers: the last 4,096 answers of its
-coordinator's life (`docs/reference/protocol.md`, sending again). So events are matched at least once, and
-once where
+A batch id combines the job, partition, first row and a content hash. The coordinator caches its last 4,096
+replies and answers a repeated id without matching again. Events are matched at least once, and exactly once
+if:
 
-- the repeated task gets the same rows in the same order. Where it does not (a shuffle may change it), its
-  batches have other content and other ids: no event is lost for that, and some are matched again;
-- the coordinator was not restarted meanwhile, and has not answered 4,096 other batches since.
+* the retried task gets the same rows in the same order, which a shuffle may prevent; and
+* the coordinator has not restarted or answered 4,096 other batches since.
 
-Owners can recognise a repeat by an id that events carry themselves. For a stream the job is the query and the
-micro-batch, both of which are the same again after a restart from the checkpoint.
+Owners can deduplicate by an id in the events. For a stream, the job is the query and micro-batch id, which
+survive a restart from the checkpoint.
 
-Events that break the cluster's schema are refused one by one, and the others matched. A table's job fails at
-its end when there was any, with everything else published; with ``refused=ignore`` it does not. A stream
-cannot get past a failed micro-batch, so it says so in the driver's log only.
+Events that violate the schema are refused individually. A batch job publishes the rest and then fails, unless
+``refused=ignore``. A stream only logs them, since it could not get past a failed micro-batch.
 """
 
 from __future__ import annotations
@@ -43,7 +40,7 @@ log = logging.getLogger("pubsub_cluster.pipeline")
 
 REFUSED = ("raise", "ignore")
 ROWS_PER_BATCH = 1_000
-"""A multiple of them costs the cluster as much per event."""
+"""Larger batches do not lower the cluster's cost per event."""
 
 IN_FLIGHT = 8
 REFUSED_NAMED_MAX = 10
@@ -75,7 +72,7 @@ class WriteOptions(NamedTuple):
 
 @dataclass
 class PublishSummary(WriterCommitMessage):
-    """What became of a task's rows.
+    """The outcome of publishing one task's rows.
 
     Attributes
     ----------
@@ -104,7 +101,7 @@ class Publisher(Protocol):
 
 
 class ClusterWriter(DataSourceArrowWriter):
-    """Publishes a table; the same object, pickled, is at work in every task of the job."""
+    """Publishes a table; pickled and sent to every task of the job."""
 
     def __init__(self, options: WriteOptions) -> None:
         self.options = options
@@ -135,7 +132,7 @@ class StreamClusterWriter(DataSourceStreamArrowWriter):
         return _published(self.options, job, iterator)
 
     def commit(self, messages: list[WriterCommitMessage | None], batchId: int) -> None:
-        """Say what was refused."""
+        """Log refused events, unless they are ignored."""
         error = _refusal_error(messages)
         if error is not None and self.options.refused == "raise":
             log.warning("micro-batch %d: %s", batchId, error)
@@ -152,7 +149,7 @@ def publish_rows(
     batches : iterable of pyarrow.RecordBatch
     options : WriteOptions
     prefix : str
-        Of batch ids: names the job and the partition.
+        Prefix of the batch ids.
 
     Raises
     ------
@@ -231,7 +228,7 @@ def _property(name: str) -> str | None:
 
 
 def _refusal_error(messages: Iterable[WriterCommitMessage | None]) -> EventError | None:
-    """Return the error that tells of all refused events; None when there are none."""
+    """Return one error summarising all refused events, or None."""
     published = [message for message in messages if isinstance(message, PublishSummary)]
     refused = sum(message.refused for message in published)
     if not refused:
