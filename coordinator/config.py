@@ -164,16 +164,16 @@ class ClusterConfig:
         matchers = engine_plugin().MATCHERS
         if self.engine not in matchers:
             raise StartError(
-                "there is no such engine",
+                "unknown engine",
                 seen=self.engine,
                 limit=[LAYOUT_ENGINE, *matchers],
                 remedy=nearest(str(self.engine), [LAYOUT_ENGINE, *matchers]),
             )
         if self.layout is not None:
             raise StartError(
-                "a layout folder is for the engine `layout`",
+                "a layout folder requires the `layout` engine",
                 seen=self.engine,
-                remedy="Leave --engine or --layout out.",
+                remedy="Omit either --engine or --layout.",
             )
 
     @property
@@ -214,7 +214,7 @@ def check_bounds(name: str, value: float, kind: type[PubSubError] = StartError) 
 
 def _check_listen(endpoint: str) -> None:
     if not endpoint.startswith("tcp://"):
-        raise StartError("clients cannot connect to such an endpoint", seen=endpoint, limit="tcp://host:port")
+        raise StartError("unsupported listen endpoint", seen=endpoint, limit="tcp://host:port")
     try:
         records_endpoint(endpoint)
     except CallerError as error:

@@ -91,10 +91,10 @@ class Resources:
         except SegmentError as error:
             self._undo.close()
             raise StartError(
-                f"shared memory for the cluster cannot be had: {error.condition}",
+                f"cannot allocate shared memory for the cluster: {error.condition}",
                 seen=error.seen,
                 limit=error.limit,
-                remedy=error.remedy or "Give /dev/shm more room, or lower slab_chunks.",
+                remedy=error.remedy or "Enlarge /dev/shm, or lower slab_chunks.",
             ) from error
         except OSError as error:
             self._undo.close()
@@ -152,7 +152,7 @@ class Resources:
         seats = [idx for idx in range(WORKERS_MAX) if idx not in self.results][:count]
         if len(seats) < count:
             raise LimitError(
-                "too many workers while a resize is under way, old and new ones",
+                "too many workers: old and new workers both run during a resize",
                 seen=len(self.results) + count,
                 limit=WORKERS_MAX,
                 remedy="Resize in two steps, or to fewer workers.",
@@ -278,10 +278,10 @@ class Resources:
         missing = used - set(list_segments(self.cluster_id))
         if missing:
             raise SegmentError(
-                "segments of this cluster were removed from /dev/shm while it runs",
+                "segments of this cluster were removed from /dev/shm while it was running",
                 seen=sorted(missing),
-                remedy="Nothing acknowledged is lost: start the cluster again, as a system user where logind "
-                "removes what users have there when they log out (RemoveIPC).",
+                remedy="No acknowledged change is lost. Restart the cluster. If logind clears /dev/shm at "
+                "logout (RemoveIPC), run the cluster as a system user.",
             )
 
     def _unlink_all(self) -> None:

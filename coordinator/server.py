@@ -382,7 +382,7 @@ class Coordinator:
 
     def _handle(self, identity: bytes, message: Message | PublishRequest, now_s: float) -> Reply | None:
         if self._stopping and message.op in WORK:
-            raise BusyError("the cluster is stopping", remedy="Send again later.", retry_after_s=1.0)
+            raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return self.publishing.submit(identity, message, now_s)
         log.debug("request %s: %s", message.request, message.op)
@@ -413,7 +413,7 @@ class Coordinator:
                 resize(self.resources, self.scheduler, self.carry_out, header)
             case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
                 if op is Op.RESTORE:  # its subscriptions may be outside the engine's language
-                    needs_layout_engine(self.config, "takes no backup over")
+                    needs_layout_engine(self.config, "cannot restore a backup")
                 job = self.keeper.submit(op.value, message.request, header.get("path"), header.get("sample"))
                 return Reply({"job": job.number})
             case Op.JOB:
@@ -535,7 +535,7 @@ class Coordinator:
                     self.backend.spawn(worker_idx, time.monotonic() + delay_s, gently, place)
                 case todo.KillWorker(worker_idx):
                     if not self.scheduler.workers[worker_idx].dismissed:  # else it starts for nothing
-                        log.warning("worker %d does not answer, or cannot go on, and is killed", worker_idx)
+                        log.warning("worker %d is unresponsive or has failed; killing it", worker_idx)
                     self.backend.kill(worker_idx)
                 case todo.WorkerGone(worker_idx):
                     self.backend.forget(worker_idx)

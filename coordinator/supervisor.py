@@ -68,7 +68,7 @@ class Supervisor:
             quick_ends = quick_ends + 1 if lived_s < STABLE_UPTIME_S else 1
             again_s = pause_s(quick_ends)
             log.warning(
-                "the coordinator ended %s after %.1f s and is started again in %.1f s",
+                "the coordinator ended %s after %.1f s; restarting it in %.1f s",
                 f"with status {status}" if status > 0 else f"by signal {-status}",
                 lived_s,
                 again_s,

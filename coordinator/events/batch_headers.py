@@ -57,7 +57,7 @@ class BatchShape:
         try:
             self.batch_json = orjson.dumps(batch)
         except orjson.JSONEncodeError as error:
-            raise ProtocolError("the header of a batch has a value too large", seen=str(error)) from None
+            raise ProtocolError("a value in the batch header is too large", seen=str(error)) from None
         self.batch = batch
         self.sizes = sizes
         self.event_count: int = batch["event_count"]

@@ -132,7 +132,7 @@ class BatchService:
         header = request.header
         answer = ANSWERS.get(header.answer) if isinstance(header.answer, str) else None
         if answer is None:
-            raise ProtocolError("no such answer", seen=header.answer, limit=list(Answer))
+            raise ProtocolError("unknown `answer` mode", seen=header.answer, limit=list(Answer))
         if header.at is not None:
             self._clock.check(header.at)
         form = self._forms.of(header.batch, header.sizes)
@@ -163,9 +163,7 @@ class BatchService:
         if self._slab.free_count == 1 and any(
             [batch.group[0].key[1] == publisher for batch in self.open.values()]
         ):
-            raise self._busy(
-                "every chunk of the batch slab but one, which is for other publishers, is in use"
-            )
+            raise self._busy("the last free chunk of the batch slab is reserved for other publishers")
 
     @fault_point("slab.write")
     def place(self, group: list[Publication]) -> int:
@@ -191,7 +189,7 @@ class BatchService:
             condition,
             seen=self._config.slab_chunks,
             limit=self._config.slab_chunks,
-            remedy="Send again after `retry_after_s`.",
+            remedy="Retry after `retry_after_s`.",
             retry_after_s=BUSY_RETRY_AFTER_S,
         )
 
@@ -219,7 +217,7 @@ class BatchService:
         if batch.match_count > limit:
             batch.pages.clear()
             raise LimitError(
-                "the batch gives too many matches",
+                "the batch produces too many matches",
                 seen=batch.match_count,
                 limit=limit,
                 remedy="Publish fewer events at a time.",
@@ -304,7 +302,7 @@ class BatchService:
         try:
             self._delivery.unmatched.tell(merged.offsets, refused, publisher, batch_id, json_of, now_s)
         except Exception:
-            log.exception("nobody was told of the unmatched events of batch %s of %s", batch_id, publisher)
+            log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 
     def _notify(self, batch: OpenBatch, publication: Publication, merged: Merged, reply: Reply) -> Reply:
         """Tell owners; return the reply, or a refusal where durable receivers would not learn of it."""
@@ -324,9 +322,9 @@ class BatchService:
         except PubSubError as error:
             return Reply({}, error=error)
         except Exception as error:
-            log.exception("owners were not told of batch %s of %s", batch_id, publisher)
+            log.exception("could not send notifications for batch %s from %s", batch_id, publisher)
             self._delivery.dropped += 1
-            return defect("owners could not be told", error) if self._delivery.keeps else reply
+            return defect("notifications could not be sent", error) if self._delivery.keeps else reply
         return msgspec.structs.replace(reply, waits_for=record) if record else reply
 
 

@@ -32,7 +32,7 @@ def save_poison_batch(resources: Resources, batches: BatchService, batch_no: int
             old.unlink()
         _write_batch(path, batches, batches.open[batch_no])
     except OSError as error:
-        log.warning("the poison batch %d could not be kept: %s", batch_no, error)
+        log.warning("could not save poison batch %d: %s", batch_no, error)
         with contextlib.suppress(OSError):
             path.unlink(missing_ok=True)
 

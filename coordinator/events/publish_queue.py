@@ -142,10 +142,10 @@ class PublishQueue:
         ):
             if seen > limit:
                 raise BusyError(
-                    f"too many {what} wait for a worker",
+                    f"too many {what} are waiting for a worker",
                     seen=seen,
                     limit=limit,
-                    remedy="Send again after `retry_after_s`, or publish more events at a time.",
+                    remedy="Retry after `retry_after_s`, or publish larger batches.",
                     retry_after_s=BUSY_RETRY_AFTER_S,
                 )
         if line is None:

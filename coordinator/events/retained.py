@@ -109,10 +109,10 @@ class RetainedService:
         """
         if self._untaken_size_bytes >= UNTAKEN_SIZE_BYTES_MAX or self._untaken >= UNTAKEN_BATCHES_MAX:
             raise BusyError(
-                "too many events wait to be retained",
+                "too many events are waiting to be retained",
                 seen=self._untaken_size_bytes,
                 limit=UNTAKEN_SIZE_BYTES_MAX,
-                remedy="Send again after `retry_after_s`, or publish without `valid_until`.",
+                remedy="Retry after `retry_after_s`, or publish without `valid_until`.",
                 retry_after_s=10 * BUSY_RETRY_AFTER_S,
             )
         self._start()
@@ -207,16 +207,16 @@ class RetainedService:
         question = RetainedQuery(message, [result for result, _ in wanted], set(self._open), answer)
         self._questions += 1
         if self._questions > QUESTIONS_MAX:
-            self._refuse(question, f"{QUESTIONS_MAX} requests wait for them")
+            self._refuse(question, f"{QUESTIONS_MAX} queries are already waiting")
             return
         (self._waiting if question.behind else self._queue).append(question)
         self._send()
 
     def _refuse(self, question: RetainedQuery, seen: str) -> None:
         error = ClusterError(
-            "the retained events could not be looked at; the subscription is made",
+            "the subscription was created, but retained events could not be searched",
             seen=seen,
-            remedy="Publishers that repeat their events reach it; the status says what was lost.",
+            remedy="Publish the events again to reach this subscription. `status` reports lost events.",
         )
         for result in question.results:
             result["retained"] = {"error": error.to_dict()}
@@ -298,7 +298,7 @@ class RetainedService:
         self.restarts += 1
         self.backend.spawn(RETAINER, time.monotonic() + RESPAWN_DELAY_S)
         for question in questions:
-            self._refuse(question, "the process that retains them has died")
+            self._refuse(question, "the retainer process died")
 
     def status(self) -> dict[str, Any]:
         """Return what ``status`` tells of it."""

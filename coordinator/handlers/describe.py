@@ -39,7 +39,7 @@ def describe(
         `ids` is no list, or too long.
     """
     if not isinstance(ids, list):
-        raise ProtocolError("`ids` is not a list of texts", seen=type(ids).__name__)
+        raise ProtocolError("`ids` must be a list of strings", seen=type(ids).__name__)
     limit = DESCRIBED_EXPRESSIONS_MAX if with_expressions else DESCRIBED_IDS_MAX
     if len(ids) > limit:
         raise ProtocolError("too many ids in one request", seen=len(ids), limit=limit)
@@ -101,7 +101,9 @@ def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any
     """
     first = 0 if after is None else after
     if type(first) is not int or not 0 <= first <= INT64_MAX:
-        raise ProtocolError("`after` is the `next` of a page before", seen=after, limit=INT64_MAX)
+        raise ProtocolError(
+            "`after` must be the `next` value of a previous page", seen=after, limit=INT64_MAX
+        )
     columns, version = registry.catalogue.columns, registry.version
     handle = columns.handle[: registry.catalogue.counts().rows]
     if not registry.by_handle.follow(handle):
@@ -130,7 +132,7 @@ def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any
 def _written(expressions: dict[int, bytes], version: int, name: str) -> bytes:
     if version not in expressions:
         raise StoreError(
-            "the change table has no expression for this subscription",
+            "the change log has no expression for this subscription",
             seen=name,
             remedy="The file was changed by another program: restore it from a backup.",
         )
@@ -140,7 +142,7 @@ def _written(expressions: dict[int, bytes], version: int, name: str) -> bytes:
 def _check_room(size_bytes: int, own_size_bytes: int, limit: int) -> None:
     if size_bytes > max(limit, own_size_bytes):
         raise LimitError(
-            "the expressions together are larger than an answer may be",
+            "the requested expressions exceed the reply size limit",
             seen=size_bytes,
             limit=limit,
             remedy="Ask for fewer ids at a time.",

@@ -53,7 +53,10 @@ class ListenHandler:
         """Let an operator listen for events that match nobody, or no longer."""
         others = sorted(header.keys() & {"owner", "durable", "window"})
         if header["unmatched"] is not True or others:
-            raise ProtocolError("`unmatched` is true, and stands alone", seen=others or header["unmatched"])
+            raise ProtocolError(
+                "`unmatched` must be true and cannot be combined with `owner`, `durable` or `window`",
+                seen=others or header["unmatched"],
+            )
         unmatched = self.delivery.unmatched
         if op is Op.LISTEN:
             return Reply(unmatched.listen(identity))

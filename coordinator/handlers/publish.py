@@ -103,7 +103,7 @@ class PublishHandler:
             except PubSubError as error:
                 self._answer([(publication, Reply({}, error=error)) for publication in group])
             except Exception as error:
-                reply = defect("the batch could not be placed", error)
+                reply = defect("the batch could not be scheduled", error)
                 self._answer([(publication, reply) for publication in group])
 
     def _place(self, group: list[Publication], now_s: float, line: str | None = None) -> None:

@@ -26,7 +26,7 @@ def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, head
     shards, replicas = (_number(header, name) for name in ("shards", "replicas"))
     if shards * replicas > WORKERS_MAX:
         raise LimitError(
-            "shards times replicas are too many workers",
+            "too many workers (shards times replicas)",
             seen=shards * replicas,
             limit=WORKERS_MAX,
             limit_name="WORKERS_MAX",
@@ -43,5 +43,5 @@ def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, head
 def _number(header: dict[str, Any], name: str) -> int:
     found = header[name]
     if type(found) is not int or found < 1:
-        raise ProtocolError(f"`{name}` is not an integer above 0", seen=found)
+        raise ProtocolError(f"`{name}` must be a positive integer", seen=found)
     return found

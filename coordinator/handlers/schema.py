@@ -56,7 +56,7 @@ class SchemaHandler:
         """
         action = header["action"]
         if action not in (SHOW, *RULES):
-            raise ProtocolError("there is no such action on a schema", seen=action, limit=[SHOW, *RULES])
+            raise ProtocolError("unknown schema action", seen=action, limit=[SHOW, *RULES])
         if ("definition" in header) is (action == SHOW):
             needs = "takes no" if action == SHOW else "needs a"
             raise ProtocolError(f"`{action}` {needs} `definition`", seen=sorted(header))

@@ -29,15 +29,19 @@ def stats(
     """
     kind, names, top = header["kind"], header.get("names"), header.get("top", COUNTED_ITEMS)
     if kind not in STATS_KINDS:
-        raise ProtocolError("no such kind of counters", seen=kind, limit=list(STATS_KINDS))
+        raise ProtocolError("unknown kind of counters", seen=kind, limit=list(STATS_KINDS))
     if type(top) is not int or not 0 < top <= COUNTED_ITEMS_MAX:
-        raise ProtocolError("`top` is not a number of items", seen=top, limit=COUNTED_ITEMS_MAX)
+        raise ProtocolError(
+            "`top` must be an integer in the allowed range", seen=top, limit=COUNTED_ITEMS_MAX
+        )
     if names is not None and not (isinstance(names, list) and len(names) <= COUNTED_ITEMS_MAX):
-        raise ProtocolError("`names` is not a list, or too long", seen=names, limit=COUNTED_ITEMS_MAX)
+        raise ProtocolError(
+            "`names` must be a list within the length limit", seen=names, limit=COUNTED_ITEMS_MAX
+        )
     named_by = int if kind == "group" else str
     if names is not None and any(type(name) is not named_by for name in names):
-        what = "numbers" if kind == "group" else "texts"
-        raise ProtocolError(f"the names of {kind}s are {what}", seen=names)
+        what = "numbers" if kind == "group" else "strings"
+        raise ProtocolError(f"{kind} names must be {what}", seen=names)
     if kind == "subscription":
         return _subscriptions(registry, matched, names, top)
     if kind == "owner":

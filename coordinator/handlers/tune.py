@@ -32,7 +32,7 @@ class TuneHandler:
     def answer(self, header: dict[str, Any], request: str) -> dict[str, Any]:
         """Carry out ``pubsub-cluster tune ACTION``; return what it prints, or the job that it is."""
         if header["action"] not in ("show", "set"):
-            needs_layout_engine(self.config, "is not tuned")
+            needs_layout_engine(self.config, "does not support tuning")
         match header["action"]:
             case "show":
                 return self._tuning()
@@ -48,7 +48,7 @@ class TuneHandler:
             case "clear_statistics":
                 self.knobs.take_statistics(None)
             case action:
-                raise ProtocolError("no such action of the tuner", seen=action, limit=list(TUNE_ACTIONS))
+                raise ProtocolError("unknown tune action", seen=action, limit=list(TUNE_ACTIONS))
         return {"settings": self.knobs.told()}
 
     def _tuning(self) -> dict[str, Any]:

@@ -84,10 +84,10 @@ def check_backup_path(path: Path) -> None:
             head = file.read(len(MAGIC))
     if head not in (b"", MAGIC) or _is_of_another_kind(path):
         raise StoreError(
-            "a backup takes the place of an earlier one, and of nothing else",
+            "the path already exists and is not a backup",
             seen=str(path),
-            limit="a new name, or that of a backup",
-            remedy="Nothing was changed. Give another path, or remove what is there.",
+            limit="a new path or an existing backup",
+            remedy="Nothing was changed. Choose another path, or remove the existing one.",
         )
 
 
@@ -132,9 +132,10 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
             Schema.from_json(orjson.loads(schema_text)), Schema.from_json(orjson.loads(task.given_schema))
         ):
             raise StoreError(
-                "the backup's subscriptions were made under another schema than the cluster was started with",
+                "the backup has a different schema from the one the cluster was started with",
                 seen=task.path,
-                remedy="Start the cluster without a schema, or with that of the backup; nothing was changed.",
+                remedy="Nothing was changed. Start the cluster without a schema, or with the backup's "
+                "schema.",
             )
         catalogue, registry = _taken_over(file, schema_text, Limits(**task.limits))
         lineage = uuid.uuid4().hex
@@ -163,10 +164,10 @@ def _taken_over(file: PackedFile, schema_text: str, limits: Limits) -> tuple[Cat
     registry.replay(lambda: (change for _, changes in read_groups(file) for change in changes))
     if registry.live_count != file.facts["subscriptions"]:
         raise StoreError(
-            "the backup does not hold what it says",
+            "the backup's contents do not match its metadata",
             seen=registry.live_count,
             limit=file.facts["subscriptions"],
-            remedy="It is damaged; nothing was changed. Use another one.",
+            remedy="Nothing was changed. The backup is damaged; use another one.",
         )
     return catalogue, registry
 
@@ -181,9 +182,9 @@ def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
             free_bytes += (Path(SHM_DIRECTORY) / name).stat().st_blocks * 512 if name else 0
     if needed_bytes > free_bytes:
         raise StoreError(
-            "there is no room in /dev/shm for the subscriptions of the backup",
+            "not enough space in /dev/shm for the backup's subscriptions",
             seen=f"{needed_bytes} bytes needed",
-            limit=f"{free_bytes} bytes free without the present subscriptions",
+            limit=f"{free_bytes} bytes available once the current subscriptions are released",
             remedy="Nothing was changed. Make /dev/shm larger (`mount -o remount,size=...`); try again.",
         )
 
@@ -217,7 +218,7 @@ def exchange(data_dir: Path, lineage: str, version: int, next_handle: int) -> No
     path = data_dir / RESTORE_FILE
     with opened(path, BACKUP_KIND) as file:
         if file.facts["lineage"] != lineage:
-            raise StoreError("another backup was prepared meanwhile", remedy="Restore again.")
+            raise StoreError("the prepared restore belongs to a different backup", remedy="Restore again.")
         meta = {
             "lineage": lineage,
             "schema": file.facts["schema"],
@@ -245,7 +246,7 @@ def replace_changes(
                 _replace(connection, groups, meta)
     except sqlite3.Error as error:
         raise StoreError(
-            "the changes could not be put into force",
+            "the changes could not be committed",
             seen=str(error),
             remedy="Nothing was changed. Free some disk space; try again.",
         ) from error

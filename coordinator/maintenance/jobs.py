@@ -144,7 +144,8 @@ class MaintenanceService:
                         limit=error.limit,
                         remedy=error.remedy
                         if isinstance(error, SegmentError)
-                        else "Start with the limits under which they were made, or larger ones.",
+                        else "Start with limits at least as large as those the subscriptions were created "
+                        "with.",
                     ) from error
                 self.snapshot_version = snapshot.facts.version
                 self._check_at_s = time.monotonic() + CHECK_AFTER_S  # not all of the table is read now
@@ -169,18 +170,18 @@ class MaintenanceService:
             if (job.kind, job.request) == (kind, request):
                 return job
         if kind != "verify" and not (isinstance(path, str) and Path(path).is_absolute()):
-            raise ProtocolError("the path is absolute, for the cluster's machine", seen=path)
+            raise ProtocolError("the path must be an absolute path on the cluster's host", seen=path)
         if path is not None and "\0" in path:
-            raise ProtocolError("no path has a zero character", seen=path, remedy="Give another path.")
+            raise ProtocolError("the path contains a NUL character", seen=path, remedy="Choose another path.")
         sample = SAMPLE_DEFAULT if sample is None else sample
         if type(sample) is not int or not 0 <= sample <= SAMPLE_MAX:
-            raise ProtocolError("`sample` is a number of subscriptions", seen=sample, limit=SAMPLE_MAX)
+            raise ProtocolError("`sample` must be a number of subscriptions", seen=sample, limit=SAMPLE_MAX)
         if len(self._waiting) >= JOBS_WAITING_MAX or self.restoring is not None:
             raise BusyError(
-                "too many tasks wait for the keeper",
+                "too many maintenance jobs are queued",
                 seen=len(self._waiting),
                 limit=JOBS_WAITING_MAX,
-                remedy="Send again after `retry_after_s`.",
+                remedy="Retry after `retry_after_s`.",
                 retry_after_s=1.0,
             )
         last = max(self.jobs, default=random.randrange(JOB_NUMBERS))
@@ -201,7 +202,9 @@ class MaintenanceService:
         """
         if type(number) is not int or number not in self.jobs:
             raise ProtocolError(
-                "no such job", seen=number, remedy="The cluster has been restarted since, or it is long past."
+                "no such job",
+                seen=number,
+                remedy="The job has expired, or the cluster has restarted since it was submitted.",
             )
         return self.jobs[number].facts()
 
@@ -251,9 +254,9 @@ class MaintenanceService:
             self._failed(job, error.to_dict(), now_s)
         except OSError as error:  # no room for another process, or no more files may be open
             failure = StoreError(
-                "the keeper could not be started",
+                "the maintenance process could not be started",
                 seen=f"{error.strerror} (errno {error.errno})",
-                remedy="Look at the limits of processes, open files and memory; then ask again.",
+                remedy="Check the limits on processes, open files and memory, then retry.",
             )
             self._failed(job, failure.to_dict(), now_s)
         else:
@@ -292,10 +295,16 @@ class MaintenanceService:
             said = orjson.loads(text)
         except orjson.JSONDecodeError:
             if job.attempts < ATTEMPTS_MAX:  # it left nothing that counts; another one begins anew
-                log.warning("the keeper ended with status %d at a %s", process.returncode, job.kind)
+                log.warning(
+                    "the maintenance process exited with status %d during a %s job",
+                    process.returncode,
+                    job.kind,
+                )
                 self._again(job)
                 return
-            failure = StoreError("the keeper died at its work", seen=f"exit status {process.returncode}")
+            failure = StoreError(
+                "the maintenance process died during the job", seen=f"exit status {process.returncode}"
+            )
             said = {"ok": False, "error": failure.to_dict()}
         if said["ok"]:
             self._done(job, said["done"], now_s)

@@ -62,9 +62,9 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
         _take(open_folder(Path(folder)), folder, config, data_dir)
     elif known != folder:
         raise StartError(
-            "the data directory holds subscriptions already, and cannot begin from a layout folder",
+            "cannot import a layout folder: the data directory already contains subscriptions",
             seen=str(data_dir),
-            remedy="Start without --layout to go on with them, or give a new directory with --data.",
+            remedy="Start without --layout to keep them, or choose a new directory with --data.",
         )
     return ChangeLog(data_dir, config.durability)
 
@@ -78,7 +78,7 @@ def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir:
     order = np.argsort(handle, kind="stable")
     if not np.array_equal(handle[order], catalogue.columns["handle"]):
         raise StoreError(
-            "the parts of the layout folder and its changes do not hold the same subscriptions",
+            "the layout folder's parts and change files do not hold the same subscriptions",
             seen=len(handle),
             limit=catalogue.counts.rows,
             remedy="Build it again: pubsub-cluster pipeline build",
@@ -107,21 +107,21 @@ def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir:
 def _check(found: LayoutGeneration, config: ClusterConfig) -> None:
     if config.schema not in (EMPTY_SCHEMA, found.schema):
         raise StartError(
-            "the layout folder was built under another schema than the one given",
+            "the layout folder was built with a different schema",
             seen=sorted(found.schema.names),
             limit=sorted(config.schema.names),
             remedy="Start without a schema, or build the folder with this one.",
         )
     if found.subscriptions > config.limits.subscriptions_max:
         raise StartError(
-            "the layout folder holds more subscriptions than the cluster may",
+            "the layout folder exceeds the cluster's subscription limit",
             seen=found.subscriptions,
             limit=config.limits.subscriptions_max,
-            remedy="Start with a larger limit `subscriptions_max`.",
+            remedy="Start with a larger `subscriptions_max` limit.",
         )
     if sum(one.subscriptions for one in found.changes) != found.subscriptions:
         raise StoreError(
-            "the layout folder has no changes for its subscriptions: it is for matching alone",
+            "the layout folder has no change files, so it supports matching only",
             seen=sum(one.subscriptions for one in found.changes),
             limit=found.subscriptions,
             remedy="Build it with: pubsub-cluster pipeline build",
@@ -157,7 +157,7 @@ def prebuilt_layout(resources: Resources, store: ChangeLog, registry: Registry) 
             return None
         return _as_built(resources, registry, found)
     except PubSubError as error:
-        log.warning("the layout folder is not used, a layout is built instead: %s", error)
+        log.warning("cannot use the layout folder's index; building a new one: %s", error)
         return None
 
 

@@ -44,9 +44,9 @@ def table(path: Path) -> Iterator[sqlite3.Connection]:
             yield connection
     except sqlite3.Error as error:
         raise StoreError(
-            "the change table cannot be read",
+            "the change log cannot be read",
             seen=f"{error} ({path})",
-            remedy="Restore a backup if it is damaged; `pubsub-cluster verify` says more.",
+            remedy="Run `pubsub-cluster verify` for details, and restore a backup if the log is damaged.",
         ) from error
 
 
@@ -66,7 +66,7 @@ def do(task: MaintenanceTask) -> dict[str, Any]:
             return backup.prepare_restore(task)
         case "statistics":
             return copy_statistics(Path(task.path), Path(task.data_dir), task.schema)
-    raise StoreError("the keeper does not know this task", seen=task.kind)
+    raise StoreError("unknown maintenance task", seen=task.kind)
 
 
 def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
@@ -101,7 +101,7 @@ def _check_same(found: LiveChanges, handles: Any, path: Path) -> None:
     theirs = set(handles.tolist())
     if mine != theirs:
         raise StoreError(
-            "the change table and the catalogue do not hold the same subscriptions",
+            "the change log and the catalogue do not hold the same subscriptions",
             seen={"only in the table": len(mine - theirs), "only in the catalogue": len(theirs - mine)},
             remedy="No snapshot is written. Run `pubsub-cluster verify`, and take a backup.",
             path=str(path),
@@ -114,9 +114,9 @@ def _check(task: MaintenanceTask) -> dict[str, Any]:
         said = [row[0] for row in connection.execute("PRAGMA quick_check(8)")]
         if said != ["ok"]:
             raise StoreError(
-                "the change table is damaged",
+                "the change log is damaged",
                 seen="; ".join(said)[:500],
-                remedy="The cluster goes on from what it holds in memory. Restore a backup.",
+                remedy="The cluster continues to serve from memory. Restore a backup.",
                 path=str(task.store_path),
             )
         count = sum(len(changes) for _, changes in groups(connection, task.store_path, task.version))
@@ -141,7 +141,7 @@ def main(do: Callable[[MaintenanceTask], dict[str, Any]] = do, argv: list[str] |
         wrapped = StoreError(
             "a file cannot be written",
             seen=f"{error.strerror} ({str(error.filename).removesuffix(PART_SUFFIX)})",
-            remedy="Give a path that the cluster may write to, in a folder that is there."
+            remedy="Choose a path in an existing directory that the cluster can write to."
             if is_place
             else "Free some disk space, or give another path.",
         )

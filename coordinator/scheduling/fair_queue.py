@@ -60,4 +60,4 @@ class FairQueue:
                 if not batch_nos:
                     del self._lines[line]
                 return
-        raise ValueError(f"batch {batch_no} does not wait")
+        raise ValueError(f"batch {batch_no} is not queued")

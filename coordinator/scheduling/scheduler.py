@@ -134,10 +134,11 @@ class Scheduler(Generations):
             batch.kills[worker.shard_idx] = kills
             if kills >= (1 if batch.is_group else KILLS_PER_TASK_MAX) and batch.error is None:
                 batch.error = PoisonBatchError(
-                    "the batch was being matched when its worker died, twice",
+                    "a worker died twice while matching this batch",
                     seen=kills,
                     limit=KILLS_PER_TASK_MAX - 1,
-                    remedy="The batch is kept in the poison folder of the data directory; report it.",
+                    remedy="The batch is saved in the poison folder of the data directory; include it in a "
+                    "bug report.",
                     story=list(worker.story)[-8:],
                 )
             if batch.error is None:

@@ -171,9 +171,9 @@ class PoolManager:
             return []
         if self.leaving:
             raise BusyError(
-                "workers of the last resize have not left yet",
+                "workers removed by the previous resize are still stopping",
                 seen=len(self.leaving),
-                remedy="Send again after `retry_after_s`.",
+                remedy="Retry after `retry_after_s`.",
                 retry_after_s=LEAVING_RETRY_AFTER_S,
             )
         if self.next_team is not None:

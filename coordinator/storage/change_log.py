@@ -115,7 +115,7 @@ class ChangeLog:
     def __init__(self, data_dir: Path, durability: str) -> None:
         self.path = data_dir / STORE_FILE
         self._durability = durability
-        self._file = SqliteFile(self.path, durability, "change table")
+        self._file = SqliteFile(self.path, durability, "change log")
         self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._disconnect)
         self._connection: sqlite3.Connection | None = None  # the thread's
         self._next_group_id = 1
@@ -220,7 +220,7 @@ class ChangeLog:
             except StoreError as error:
                 self._failure = error
             except Exception as error:  # the thread must live: its groups fail, nothing waits for ever
-                self._failure = StoreError("the change table could not be written", seen=repr(error))
+                self._failure = StoreError("the change log could not be written", seen=repr(error))
         return self._reports(groups)
 
     @fault_point("store.report")
@@ -244,11 +244,11 @@ class ChangeLog:
         if self.end.version >= self.marks.version:
             return
         lost = StoreError(
-            "the change table ends before the last change that was acknowledged",
+            "the change log ends before the last acknowledged change",
             seen=f"version {self.end.version} ({self.path})",
             limit=f"version {self.marks.version}",
-            remedy=f"Put back what was taken from {self.path}-wal, or restore a backup. To go on without the "
-            f"changes that are missing, remove {self.marks.path}.",
+            remedy=f"Put back {self.path}-wal, or restore a backup. To continue without the missing changes, "
+            f"remove {self.marks.path}.",
         )
         if self._durability == "full":
             raise lost

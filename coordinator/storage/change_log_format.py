@@ -55,7 +55,7 @@ def prepare(connection: sqlite3.Connection) -> None:
     found = meta(connection, "format")
     if found != STORE_FORMAT:
         raise StoreError(
-            "the change table is of another format",
+            "the change log has an unsupported format",
             seen=found,
             limit=STORE_FORMAT,
             remedy="Start the version of pubsub-cluster that wrote this data directory.",

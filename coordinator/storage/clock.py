@@ -39,8 +39,8 @@ class Clock:
         ahead_us = self.last_us - _now_us()
         if marks is not None and ahead_us > AHEAD_US_MAX:
             log.warning(
-                "the machine's clock is %.1f s behind what this cluster has judged validity by; it goes on "
-                "from there (remove %s, while it is stopped, to start from the machine's clock)",
+                "the system clock is %.1f s behind the cluster's stored time; using the stored time (to use "
+                "the system clock, stop the cluster and remove %s)",
                 ahead_us / 1e6,
                 marks.path,
             )
@@ -59,9 +59,9 @@ class Clock:
         """Raise `ProtocolError` unless `given` may stand in a batch's `at` field."""
         if given is not None and not self._injected:
             raise ProtocolError(
-                "this cluster judges validity by its own clock",
+                "`at` is not allowed: this cluster uses its own clock",
                 seen=given,
-                remedy="Leave out `at`, or start the cluster with an injected clock.",
+                remedy="Omit `at`, or start the cluster with an injected clock.",
             )
         if given is not None:
             check_timestamp("at", given)
@@ -70,7 +70,7 @@ class Clock:
 def check_timestamp(name: str, given: Any) -> None:
     """Raise `ProtocolError` unless `given` may stand in a batch's field that is an instant."""
     if type(given) is not int or not INT64_MIN <= given < INT64_MAX:
-        raise ProtocolError(f"`{name}` is a 64-bit integer", seen=given)
+        raise ProtocolError(f"`{name}` must be a 64-bit integer", seen=given)
 
 
 def _now_us() -> int:

@@ -74,7 +74,7 @@ class CommitThread(Generic[Work, Report]):
             self._queue.put_nowait(work)
         except queue.Full:
             raise StoreError(
-                f"too many {self._name} wait for the disk",
+                f"too many {self._name} are waiting for the disk",
                 seen=self._queued_max,
                 limit=self._queued_max,
                 remedy="Send fewer at a time, or put the data directory on a faster disk.",

@@ -34,7 +34,7 @@ def with_stored_schema(config: ClusterConfig, store: ChangeLog) -> ClusterConfig
         return config
     if not is_taken:
         raise StartError(
-            "the data directory's subscriptions were made under another schema",
+            "the data directory's subscriptions were created with a different schema",
             seen=sorted(_differences(config.schema, schema)),
             limit="the stored schema, or none given",
             remedy="Start without a schema to use the stored one, or load into a new directory.",

@@ -50,7 +50,7 @@ def read_settings(data_dir: Path) -> Settings:
     except FileNotFoundError:
         return Settings()
     except (OSError, msgspec.DecodeError) as error:
-        log.warning("the start goes on without the settings of `tune set`: %s (%s)", error, path)
+        log.warning("ignoring the stored `tune set` settings: %s (%s)", error, path)
         return Settings()
 
 
@@ -74,7 +74,7 @@ def write_settings(data_dir: Path, settings: Settings) -> None:
         with contextlib.suppress(OSError):
             part.unlink(missing_ok=True)
         raise StoreError(
-            "the settings could not be kept",
+            "the settings could not be saved",
             seen=f"{error} ({path})",
             remedy="Nothing was set. Free disk space, or make the data directory writable; try again.",
         ) from error

@@ -159,7 +159,7 @@ def newest_snapshot(data_dir: Path, lineage: str, schema: str, end: int) -> Iter
                 found = _read(file)
                 _check(file, found, lineage, schema, end)
         except PubSubError as error:
-            log.warning("the start goes on without a snapshot: %s", error)
+            log.warning("ignoring an unusable snapshot: %s", error)
             continue
         yield found
         return
@@ -171,7 +171,7 @@ def _read(file: PackedFile) -> Snapshot:
     facts = file.facts
     if facts["layout"] != layout_version("catalogue"):
         raise StoreError(
-            "the snapshot is of another version of pubsub-cluster",
+            "the snapshot was written by another version of pubsub-cluster",
             seen=facts["layout"],
             limit=layout_version("catalogue"),
             path=str(file.path),
@@ -192,14 +192,14 @@ def _read(file: PackedFile) -> Snapshot:
 def _check(file: PackedFile, found: Snapshot, lineage: str, schema: str, end: int) -> None:
     made_under, now = msgspec.json.decode(found.facts.schema), msgspec.json.decode(schema)
     for what, seen, expected, fits in (
-        ("the change table", found.facts.lineage, lineage, found.facts.lineage == lineage),
+        ("the change log", found.facts.lineage, lineage, found.facts.lineage == lineage),
         ("the schema", made_under, now, made_under == now or _extends(now, made_under)),
     ):
         if not fits:
             raise StoreError(f"the snapshot does not belong to {what}", seen=seen, limit=expected)
     if found.facts.version > end:
         raise StoreError(
-            "the snapshot is ahead of the change table",
+            "the snapshot is ahead of the change log",
             seen=found.facts.version,
             limit=end,
             path=str(file.path),

@@ -52,9 +52,9 @@ class SqliteFile:
             found = -1
         if found != self._inode:
             raise StoreError(
-                f"the {self._what} was removed or replaced while the cluster runs",
+                f"the {self._what} was removed or replaced while the cluster was running",
                 seen=str(self.path),
-                remedy="Nothing of this was acknowledged. Put the file back, or restart the cluster.",
+                remedy="The write was not acknowledged. Put the file back, or restart the cluster.",
             )
 
     @contextlib.contextmanager
@@ -63,9 +63,9 @@ class SqliteFile:
         try:
             yield
         except sqlite3.Error as error:
-            remedy = "Nothing of this was acknowledged. Free disk space or restore the file; try again."
+            remedy = "The write was not acknowledged. Free disk space or restore the file, then retry."
             if verb == "opened":
-                remedy = "Free disk space, or restore the file; what is durable in it was not touched."
+                remedy = "Free disk space, or restore the file. Committed data was not modified."
             raise StoreError(
                 f"the {self._what} could not be {verb}",
                 seen=f"{error} ({self.path})",

@@ -112,10 +112,10 @@ def _checked(path: Path, source: Path, schema_json: str) -> dict[str, Any]:
         facts = file.facts
     if facts["format"] != STATISTICS_FORMAT:
         raise StoreError(
-            "the statistics are of another version of pubsub-cluster",
+            "the statistics were written by another version of pubsub-cluster",
             seen=facts["format"],
             limit=STATISTICS_FORMAT,
-            remedy=f"Count them again with this version: {COUNT_AGAIN}",
+            remedy=f"Recompute them with this version: {COUNT_AGAIN}",
             path=str(source),
         )
     declared = orjson.loads(schema_json)
@@ -125,10 +125,10 @@ def _checked(path: Path, source: Path, schema_json: str) -> dict[str, Any]:
     differing = sorted(name for name in names if schema.get(name) != theirs.get(name))
     if differing:
         raise StoreError(
-            "the statistics were counted under another schema: values would mean something else",
+            "the statistics were computed with a different schema",
             seen=differing,
             limit="the cluster's declarations",
-            remedy=f"Count them again: {COUNT_AGAIN} --schema FILE",
+            remedy=f"Recompute them: {COUNT_AGAIN} --schema FILE",
             path=str(source),
         )
     return facts

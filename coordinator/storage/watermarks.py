@@ -49,7 +49,7 @@ class Watermarks:
                 os.close(descriptor)
         except OSError as error:
             raise StoreError(
-                "the file of marks cannot be used",
+                "the watermark file cannot be used",
                 seen=f"{error} ({self.path})",
                 remedy="Free some disk space, or make the data directory writable.",
             ) from error
@@ -58,11 +58,11 @@ class Watermarks:
             self._words[0] = MARKS_STAMP
         elif self._words[0] != MARKS_STAMP:
             raise StoreError(
-                "the file of marks is damaged or of another version",
+                "the watermark file is damaged or from another version",
                 seen=hex(int(self._words[0])),
                 limit=hex(MARKS_STAMP),
-                remedy=f"Remove {self.path} to go on without it: the clock and the end of the change table "
-                "are then taken as they are.",
+                remedy=f"Remove {self.path} to start without checking for a clock rollback or a truncated "
+                "change log.",
             )
 
     @property

@@ -68,7 +68,9 @@ def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
     if type(item) is ChangeItem:
         item = item.body()
     if not isinstance(item, dict):
-        raise ExpressionError("a subscription is a JSON object", seen=type(item).__name__, limit=sorted(keys))
+        raise ExpressionError(
+            "a subscription must be a JSON object", seen=type(item).__name__, limit=sorted(keys)
+        )
     if not keys.issuperset(item):
         unknown = item.keys() - keys
         raise ExpressionError("unknown key in a subscription", seen=sorted(unknown), limit=sorted(keys))

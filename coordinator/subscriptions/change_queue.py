@@ -130,12 +130,14 @@ class ChangeQueue:
         """
         if type(told_max) is not int or not 0 <= told_max <= RETAINED_PER_REPLY_MAX:
             raise ProtocolError(
-                "`retained` is the number of retained events that each new subscription is told",
+                "`retained` must be the maximum number of retained events to return per subscription",
                 seen=told_max,
                 limit=f"0 to {RETAINED_PER_REPLY_MAX}",
             )
         if not isinstance(items, list):
-            raise ProtocolError("the items of a change are a JSON list", seen=type(items).__name__)
+            raise ProtocolError(
+                "the items of a change request must be a JSON list", seen=type(items).__name__
+            )
         limit = self._registry.limits.subscriptions_per_request_max
         if len(items) > limit:
             raise LimitError(
@@ -149,10 +151,10 @@ class ChangeQueue:
         full = self._request_count >= REQUESTS_MAX or self._item_count + len(items) > ITEMS_WAITING_MAX
         if full or waiting >= REQUESTS_PER_CONNECTION_MAX:
             raise BusyError(
-                "too many requests to change the catalogue wait",
+                "too many subscription change requests are queued",
                 seen=max(waiting, self._request_count),
                 limit=REQUESTS_PER_CONNECTION_MAX,
-                remedy="Send again after `retry_after_s`, with fewer requests in flight.",
+                remedy="Retry after `retry_after_s`, with fewer requests in flight.",
                 retry_after_s=RETRY_AFTER_S,
             )
         self._queues.setdefault(identity, deque()).append(ChangeRequest(key, op, items, told_max=told_max))
@@ -211,7 +213,7 @@ class ChangeQueue:
         try:
             known = self._recalled.results(request.op.value, request.key[-1], request.position)
         except PubSubError as error:  # whatever was carried out, nothing of it is a second time
-            log.error("a request that was sent again is refused: %s", error)
+            log.error("refused a retried request: %s", error)
             known = [{"ok": False, "error": _unknown_fate(error).to_dict()}] * left
         if not known or len(known) > left:
             return False
@@ -332,7 +334,8 @@ class ChangeQueue:
 
 def _unknown_fate(error: PubSubError) -> StoreError:
     return StoreError(
-        "what this request did before the restart cannot be told",
+        "the result of this request from before the restart cannot be recovered",
         seen=str(error),
-        remedy="Ask for its subscriptions (`describe`, `list`), and send what is missing as a new request.",
+        remedy="Check its subscriptions with `describe` or `list`, and send the missing changes in a new "
+        "request.",
     )

@@ -58,9 +58,9 @@ class SupportedReader(ExpressionReader):
         reason = self.refusal(form)
         if reason is not None:
             raise ExpressionError(
-                f"the cluster's engine {self._engine} cannot hold the subscription: {reason}",
+                f"the cluster's engine {self._engine} does not support the subscription: {reason}",
                 limit=f"the language of {self._engine}",
-                remedy="Say it otherwise, or start the cluster without --engine.",
+                remedy="Rewrite the expression, or start the cluster without --engine.",
             )
         return form
 
@@ -111,7 +111,7 @@ def check_stored(config: ClusterConfig, registry: Registry) -> None:
         reason = reader.refusal(catalogue.normal_form(row))
         if reason is not None:
             raise StartError(
-                f"the engine {config.engine} cannot hold a stored subscription: {reason}",
+                f"the engine {config.engine} does not support a stored subscription: {reason}",
                 seen=catalogue.subscription_id(row),
                 remedy=remedy,
             )
@@ -121,7 +121,7 @@ def needs_layout_engine(config: ClusterConfig, what: str) -> None:
     """Raise `ProtocolError` where the engine is a matcher of the papers; `what` is said of the cluster."""
     if config.engine != LAYOUT_ENGINE:
         raise ProtocolError(
-            f"a cluster with another engine than `{LAYOUT_ENGINE}` {what}",
+            f"a cluster with an engine other than `{LAYOUT_ENGINE}` {what}",
             seen=config.engine,
-            remedy="Start it without --engine for that.",
+            remedy="Start the cluster without --engine.",
         )

@@ -407,8 +407,8 @@ def given_window(window: tuple[int, int] | None) -> tuple[int | None, int | None
 
 def _cannot_take_over(change: Change, error: PubSubError) -> StartError:
     return StartError(
-        f"the stored subscription {change.subscription_id!r} cannot be taken over: {error.condition}",
+        f"the stored subscription {change.subscription_id!r} cannot be loaded: {error.condition}",
         seen=error.seen,
         limit=error.limit,
-        remedy="Start with the schema and the limits under which it was made, or larger ones.",
+        remedy="Start with the schema it was created with, and the same or larger limits.",
     )

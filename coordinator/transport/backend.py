@@ -112,8 +112,7 @@ class Backend:
                 started = Child(_module(child), arguments, niceness, gently)
             except OSError as error:  # no room for another process just now; whoever lives works on
                 log.error(
-                    "%s cannot be started; seen %s; look at the limits of processes, open files and memory. "
-                    "It is tried again in %g s",
+                    "%s cannot be started: %s; check the process, file and memory limits. Retrying in %g s",
                     _name(child), error.strerror, SPAWN_AGAIN_S,
                 )  # fmt: skip
                 self._due[child] = now_s + SPAWN_AGAIN_S

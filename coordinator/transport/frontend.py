@@ -187,7 +187,9 @@ def _publication(frames: list[Buffer]) -> PublishRequest | PubSubError:
     found = _checked(frames)
     if isinstance(found, PubSubError):
         return found
-    return ProtocolError("only publications travel together", seen=found.op, request=found.request)
+    return ProtocolError(
+        "a multipart request may contain only publish requests", seen=found.op, request=found.request
+    )
 
 
 def _checked(frames: list[Buffer]) -> Message | PubSubError:
@@ -200,7 +202,7 @@ def _checked(frames: list[Buffer]) -> Message | PubSubError:
         message = parse_message(frames)
         request = message.request
         if check_request(message) is Op.PUBLISH:  # all that may be wrong with one is told by these two
-            raise ProtocolError("the header of a request to publish cannot be read")
+            raise ProtocolError("the header of a publish request cannot be read")
     except PubSubError as error:
         error.fields.setdefault("request", request)
         return error

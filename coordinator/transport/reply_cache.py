@@ -85,7 +85,7 @@ class Reply(msgspec.Struct, frozen=True):
 
 def defect(condition: str, error: Exception) -> Reply:
     """Return the refusal for a fault of ours: the one who asked learns of it, the cluster goes on."""
-    remedy = "This is a defect: report it with the coordinator's messages."
+    remedy = "This is a bug; please report it with the coordinator's log."
     return Reply({}, error=ClusterError(condition, seen=repr(error), remedy=remedy))
 
 

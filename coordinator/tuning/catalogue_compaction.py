@@ -182,9 +182,7 @@ class CatalogueCompactor:
         if self._move is not None:
             self._move.give_up()
         build, self._build, self._move = self._build, None, None
-        log.error(
-            "the catalogue stays in its segment: %s", error, exc_info=not isinstance(error, PubSubError)
-        )
+        log.error("catalogue compaction abandoned: %s", error, exc_info=not isinstance(error, PubSubError))
         shown = error.to_dict() if isinstance(error, PubSubError) else {"condition": repr(error)}
         self._failed(wire.BuildFailed(build.generation, shown))
         return self._scheduler.withdraw()

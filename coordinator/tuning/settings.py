@@ -53,7 +53,7 @@ class RuntimeSettings:
                 _checked(name, value)
             _thresholds(kept)
         except PubSubError as error:
-            log.warning("the start goes on without the settings of `tune set`: %s", error)
+            log.warning("ignoring the stored `tune set` settings: %s", error)
             return msgspec.structs.replace(kept, values={})
         return kept
 
@@ -177,7 +177,7 @@ def _thresholds(settings: Settings) -> Thresholds:
 def _checked(name: Any, value: Any) -> float:
     """Return a value that something of that name can have; else raise `ProtocolError` or `LimitError`."""
     if name not in NAMES:
-        raise ProtocolError("there is nothing of that name to set", seen=name, limit=list(NAMES))
+        raise ProtocolError("unknown setting", seen=name, limit=list(NAMES))
     number = _number(name, value)
     if name in THRESHOLDS:
         return number

@@ -76,7 +76,7 @@ class BroadcastRing:
                 "a record is too large for the broadcast ring",
                 seen=need_bytes,
                 limit=self.size_bytes // SHARE_MAX,
-                remedy="Give the ring more room, or publish smaller events.",
+                remedy="Increase broadcast_ring_bytes, or publish smaller events.",
                 limit_name="broadcast_ring_bytes",
             )
         place = self.position % self.size_bytes

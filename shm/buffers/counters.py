@@ -27,7 +27,7 @@ FAMILY = "counters"
 NAME_SIZE_BYTES_MAX = 64
 WORDS_PER_COUNTER = 8  # a cache line of 64 bytes, so that no two writers share one
 
-assert struct.calcsize("P") == 8, "an 8-byte store is one store on 64-bit machines only"
+assert struct.calcsize("P") == 8, "atomic 8-byte stores require a 64-bit machine"
 
 
 class CounterReader:
@@ -104,7 +104,11 @@ class CounterSegment(CounterReader):
         """
         encoded = [name.encode() for name in names]
         if len(set(names)) < len(names) or not all(0 < len(text) <= NAME_SIZE_BYTES_MAX for text in encoded):
-            raise SegmentError("names of counters are distinct", seen=list(names), limit="1 to 64 bytes each")
+            raise SegmentError(
+                "counter names must be distinct and within the size limit",
+                seen=list(names),
+                limit="1 to 64 bytes each",
+            )
         lengths = {"counters": len(names), "slots": slot_count, "values": len(names) * slot_count}
         family = FamilySegment.create(FAMILY, lengths, generation, owner)
         table = b"".join(text.ljust(NAME_SIZE_BYTES_MAX, b"\0") for text in encoded)
@@ -126,7 +130,7 @@ class CounterWriter:
     def __init__(self, family: FamilySegment, slot_idx: int) -> None:
         reader = CounterReader(family)
         if not 0 <= slot_idx < reader.slot_count:
-            raise SegmentError("no such slot of counters", seen=slot_idx, limit=reader.slot_count)
+            raise SegmentError("no such counter slot", seen=slot_idx, limit=reader.slot_count)
         first = slot_idx * len(reader.names)
         self._words = family.column("value").data.cast("B").cast("q")  # stores a number faster than an array
         self._word_idx = {name: (first + idx) * WORDS_PER_COUNTER for idx, name in enumerate(reader.names)}

@@ -115,7 +115,7 @@ class ResultSlots:
             if offsets[event_count] == match_count:
                 return slot_first[0], offsets, slot_rows[:match_count].copy()
         raise SegmentError(
-            f"result slot {slot_idx} holds no page that adds up",
+            f"result slot {slot_idx} holds an inconsistent page",
             seen=[event_count, match_count],
             limit=[self.page_events_max, self.page_rows_max],
         )

@@ -146,7 +146,7 @@ class IdIndex:
     def fill(self, text_ids: Sequence[str]) -> None:
         """Enter the ids of rows 0, 1, 2, ..., none of them twice; only while there are none."""
         if self._count:
-            raise ValueError(f"{self._count} ids are there already")
+            raise ValueError(f"the index already contains {self._count} ids")
         for first in range(0, len(text_ids), FILLED_AT_ONCE):
             self.add_many(text_ids[first : first + FILLED_AT_ONCE], first)
 

@@ -124,7 +124,7 @@ def capacity_for(rows_max: int) -> CatalogueCounts:
     capacity: dict[str, int] = CatalogueCounts(*room)._asdict()
     if rows_max > np.iinfo(np.int32).max:
         raise LimitError(
-            "rows of the catalogue are numbered by int32", seen=rows_max, limit_name="subscriptions_max"
+            "catalogue row numbers must fit in int32", seen=rows_max, limit_name="subscriptions_max"
         )
     return CatalogueCounts(
         **{name: min(items, ITEMS_MAX.get(name, items)) for name, items in capacity.items()}
@@ -214,6 +214,6 @@ def _full(symbol: str, needed: int, capacity: int) -> LimitError:
         f"the catalogue is full: {symbol}",
         seen=needed,
         limit=capacity,
-        remedy="Unsubscribe what is not needed, or restart the cluster with a larger subscriptions_max",
+        remedy="Remove unused subscriptions, or restart the cluster with a larger subscriptions_max",
         limit_name="subscriptions_max",
     )

@@ -68,7 +68,7 @@ def decode_changes(body: bytes, crc: int | None, path: Path) -> list[Change]:
     """
     try:
         if crc is not None and zlib.crc32(body) != crc:
-            raise ValueError(f"CRC-32 {zlib.crc32(body)}, written was {crc}")
+            raise ValueError(f"CRC-32 {zlib.crc32(body)}, expected {crc}")
         return _decode(body)
     except (ValueError, msgspec.MsgspecError) as error:
         raise StoreError(

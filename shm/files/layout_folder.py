@@ -230,7 +230,7 @@ def part_attributes(path: Path) -> list[str]:
 def _check_version(file: PackedFile) -> None:
     if file.facts["versions"] not in (_versions(), [layout_version("catalogue"), _TREE_VERSION]):
         raise StoreError(
-            f"the layout file {file.path.name} is of another version of pubsub-cluster",
+            f"the layout file {file.path.name} was written by another version of pubsub-cluster",
             seen=file.facts["versions"],
             limit=_versions(),
             remedy="Build it again with this version: pubsub-cluster pipeline build",
@@ -316,7 +316,7 @@ def _read(path: Path) -> dict[str, Any]:
         body: dict[str, Any] = orjson.loads(path.read_bytes())
     except OSError as error:
         raise StoreError(
-            "this is no layout folder, or the generation is gone",
+            "the path is not a layout folder, or the generation no longer exists",
             seen=f"{path}: {error.strerror}",
             remedy=remedy,
         ) from None
@@ -324,7 +324,7 @@ def _read(path: Path) -> dict[str, Any]:
         raise StoreError("the layout folder is damaged", seen=f"{path}: {error}", remedy=remedy) from None
     if body.get("format") != FOLDER_FORMAT:
         raise StoreError(
-            "the layout folder is of another version",
+            "the layout folder was written by another version",
             seen=body.get("format"),
             limit=FOLDER_FORMAT,
             remedy=remedy,

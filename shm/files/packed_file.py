@@ -192,13 +192,13 @@ def opened(path: Path, kind: str) -> Iterator[PackedFile]:
     """
     try:
         if not stat.S_ISREG(path.stat().st_mode):  # a pipe might be waited for without end
-            raise StoreError("this is no regular file", seen=str(path), remedy="Give another path.")
+            raise StoreError("the path is not a regular file", seen=str(path), remedy="Check the path.")
         if not path.stat().st_size:
-            raise StoreError("the file is empty", seen=str(path), remedy="Give another one.")
+            raise StoreError("the file is empty", seen=str(path), remedy="Use another file.")
         with path.open("rb") as file:
             mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     except FileNotFoundError:
-        raise StoreError("there is no such file", seen=str(path), remedy="Give another path.") from None
+        raise StoreError("there is no such file", seen=str(path), remedy="Check the path.") from None
     except (OSError, ValueError) as error:
         raise StoreError("the file cannot be read", seen=f"{error} ({path})") from error
     data = memoryview(mapped)
@@ -208,22 +208,22 @@ def opened(path: Path, kind: str) -> Iterator[PackedFile]:
 
 def _contents(path: Path, data: memoryview, kind: str) -> dict[str, Any]:
     if len(data) < _HEAD.size or data[:8] != MAGIC:
-        raise _refused(path, "it is no file of this kind", bytes(data[:8]).hex(), MAGIC.hex())
+        raise _refused(path, "its file type is not recognised", bytes(data[:8]).hex(), MAGIC.hex())
     _, found_format = _HEAD.unpack(data[: _HEAD.size])
     if found_format != PACKED_FORMAT:
-        raise _refused(path, "it is of another format", found_format, PACKED_FORMAT)
+        raise _refused(path, "it has an unsupported format version", found_format, PACKED_FORMAT)
     if len(data) < _HEAD.size + _TAIL.size:
-        raise _refused(path, "it is cut short", f"{len(data)} bytes")
+        raise _refused(path, "it is truncated", f"{len(data)} bytes")
     start, size_bytes, crc, _, magic = _TAIL.unpack(data[-_TAIL.size :])
     end = len(data) - _TAIL.size
     if magic != END_MAGIC or start + size_bytes != end:
-        raise _refused(path, "it is cut short", f"{len(data)} bytes")
+        raise _refused(path, "it is truncated", f"{len(data)} bytes")
     body = data[start:end]
     if zlib.crc32(body) != crc:
-        raise _refused(path, "its contents are damaged", zlib.crc32(body), crc)
+        raise _refused(path, "its table of contents is damaged", zlib.crc32(body), crc)
     contents: dict[str, Any] = orjson.loads(bytes(body))
     if contents["kind"] != kind:
-        raise _refused(path, "it is of another kind", contents["kind"], kind)
+        raise _refused(path, "it contains the wrong kind of data", contents["kind"], kind)
     return contents
 
 
@@ -232,6 +232,6 @@ def _refused(path: Path, what: str, seen: Any, limit: Any = None) -> StoreError:
         f"the file {path.name} cannot be used: {what}",
         seen=seen,
         limit=limit,
-        remedy="It is damaged or of another version; nothing was changed. Use another one.",
+        remedy="Nothing was changed. The file is damaged or from another version; use another one.",
         path=str(path),
     )

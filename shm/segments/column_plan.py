@@ -117,5 +117,5 @@ def _aligned(offset_bytes: int, align_bytes: int) -> int:
 
 def _parse_length(symbol: str) -> tuple[int, str, int]:
     found = _LENGTH.fullmatch(symbol)
-    assert found is not None, f"length {symbol!r} of a column is not of the known forms"
+    assert found is not None, f"invalid column length {symbol!r}"
     return int(found[1] or 1), found[2], int(found[3] or 0)

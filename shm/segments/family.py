@@ -77,14 +77,16 @@ class FamilySegment:
         """
         segment = Segment.attach(name, writable, layout_version(family))
         if segment.stamp.kind != family:
-            raise SegmentError(f"segment {name} is of another family", seen=segment.stamp.kind, limit=family)
+            raise SegmentError(
+                f"segment {name} belongs to another family", seen=segment.stamp.kind, limit=family
+            )
         span = lengths_span(family)
         values = segment.array(span.dtype, span.offset_bytes, span.item_count).tolist()
         lengths = dict(zip(length_symbols(family), values, strict=True))
         offsets = plan(family, lengths)
         if offsets.size_bytes != segment.size_bytes:
             raise SegmentError(
-                f"segment {name} has another size than its lengths give",
+                f"the size of segment {name} does not match its column lengths",
                 seen=segment.size_bytes,
                 limit=offsets.size_bytes,
             )

@@ -104,8 +104,8 @@ def check_stamp(found: Stamp, expected: Stamp, name: str) -> None:
 
 def _refused(name: str, what: str, expected: object, found: object) -> SegmentError:
     return SegmentError(
-        f"segment {name} has another {what}: expected {expected!r}, found {found!r}",
-        remedy="It is damaged or of another version; stop all processes of the cluster and start again",
+        f"segment {name} has the wrong {what}: expected {expected!r}, found {found!r}",
+        remedy="It is damaged or from another version; stop all cluster processes and restart",
         expected=expected,
         found=found,
     )

@@ -65,7 +65,9 @@ def current_owner(cluster_id: str) -> Owner:
         raise SegmentError("not a cluster id", seen=cluster_id, limit="8 lower-case hexadecimal digits")
     start_ticks = process_start_ticks(os.getpid())
     if start_ticks is None:
-        raise SegmentError("cannot read /proc/self/stat", remedy="Mount /proc; segments are named by it")
+        raise SegmentError(
+            "cannot read /proc/self/stat", remedy="Mount /proc; segment names include the process start time"
+        )
     return Owner(cluster_id, os.getpid(), start_ticks)
 
 

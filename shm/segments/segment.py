@@ -249,7 +249,9 @@ class Segment(_Views):
         if parse_name(name) is None:
             raise SegmentError("not a name for a segment", seen=name, limit="see shm.owner")
         if size_bytes < HEADER_SIZE_BYTES:
-            raise SegmentError("a segment holds at least its stamp", seen=size_bytes, limit=HEADER_SIZE_BYTES)
+            raise SegmentError(
+                "the segment size is smaller than its header", seen=size_bytes, limit=HEADER_SIZE_BYTES
+            )
         reserved_bytes = size_bytes if reserve else HEADER_SIZE_BYTES
         free_bytes = free_shared_bytes()
         if free_bytes is not None and reserved_bytes > free_bytes:
@@ -257,7 +259,9 @@ class Segment(_Views):
         try:
             memory = _Memory(name, create=True, size=size_bytes)
         except FileExistsError as error:
-            raise SegmentError(f"segment {name} exists", remedy="Generations are never used twice") from error
+            raise SegmentError(
+                f"segment {name} exists", remedy="Generation numbers must not be reused"
+            ) from error
         except (OSError, ValueError, OverflowError) as error:
             raise SegmentError(f"cannot create segment {name}", seen=size_bytes, remedy=str(error)) from error
         stamp = Stamp(
@@ -359,8 +363,9 @@ AnySegment: TypeAlias = Segment | PrivateSegment
 def _no_room(name: str, need_bytes: int) -> SegmentError:
     free_bytes = free_shared_bytes()
     return SegmentError(
-        f"no room in {SHM_DIRECTORY} for segment {name}: {need_bytes} bytes needed, {free_bytes} free",
-        remedy=f"Make {SHM_DIRECTORY} larger (containers: --shm-size) or remove what fills it",
+        f"not enough space in {SHM_DIRECTORY} for segment {name}: {need_bytes} bytes needed, {free_bytes} "
+        "free",
+        remedy=f"Make {SHM_DIRECTORY} larger (containers: --shm-size) or free space in it",
         need_bytes=need_bytes,
         free_bytes=free_bytes,
     )

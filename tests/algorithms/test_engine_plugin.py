@@ -104,7 +104,7 @@ def test_many_at_once_and_a_narrow_language() -> None:
     for number in range(1_200):
         live.change("subscribe", {"id": f"{number:04d}", "expr": f"x BETWEEN {number} AND {number + 1}"})
     assert live.match() == [["0001"], ["0006", "0007"], [], []]
-    with pytest.raises(ExpressionError, match="engine s-tree cannot hold the subscription: "):
+    with pytest.raises(ExpressionError, match="engine s-tree does not support the subscription: "):
         live.change("subscribe", {"id": "other", "expr": 'y MATCHES "a+"'})
     live.change("unsubscribe", "0001")
     assert live.match()[0] == []
@@ -127,7 +127,7 @@ def test_a_start_with_what_the_engine_cannot_hold(monkeypatch: pytest.MonkeyPatc
     check_stored(ClusterConfig(Path("unused"), schema=SCHEMA), registry)
     check_stored(ClusterConfig(Path("unused"), schema=SCHEMA, engine="naive"), registry)
     narrow = ClusterConfig(Path("unused"), schema=SCHEMA, engine="s-tree")
-    with pytest.raises(StartError, match="cannot hold a stored subscription") as refused:
+    with pytest.raises(StartError, match="does not support a stored subscription") as refused:
         check_stored(narrow, registry)
     assert refused.value.seen == "bad"
     registry.stage_unsubscribe("bad")
@@ -139,7 +139,7 @@ def test_a_start_with_what_the_engine_cannot_hold(monkeypatch: pytest.MonkeyPatc
 
 
 def test_engines_are_named() -> None:
-    with pytest.raises(StartError, match="no such engine") as refused:
+    with pytest.raises(StartError, match="unknown engine") as refused:
         ClusterConfig(Path("unused"), engine="s_tree")
     assert refused.value.remedy == "Did you mean 's-tree'?"
     with pytest.raises(StartError, match="layout folder"):

@@ -83,7 +83,7 @@ def test_a_signal_ends_the_process_at_any_moment(
     ("error", "remedy"),
     [
         (SegmentError("no room", remedy="Make /dev/shm larger"), "Make /dev/shm larger"),
-        (LimitError("too many"), "Start with the limits"),
+        (LimitError("too many"), "Start with limits"),
     ],
 )
 def test_a_start_that_does_not_fit_says_what_is_too_small(

@@ -68,7 +68,7 @@ def test_what_cannot_be_used_is_refused_and_leaves_nothing(
     tmp_path: Path, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given = counted(tmp_path / "given", schema=SIDES)
-    with pytest.raises(StoreError, match="another schema") as refused:
+    with pytest.raises(StoreError, match="different schema") as refused:
         copy_statistics(given, data_dir, NO_SCHEMA)
     assert refused.value.seen == ["side"]
     assert copy_statistics(given, tmp_path, orjson.dumps(SIDES.to_json()).decode())["events"] == 1_000
@@ -124,7 +124,7 @@ def test_a_cluster_chooses_tables_by_them(tmp_path: Path, tmp_data_dir: Path) ->
         layout = client.tune_show()["layout"]
         assert (layout["statistics"], layout["sampled_events"]) == ("imported", 1_000)
         (given / STATISTICS_FILE).write_bytes(b"no statistics")
-        with pytest.raises(StoreError, match="no file of this kind"):
+        with pytest.raises(StoreError, match="file type is not recognised"):
             client.tune_import_statistics(given)
         with pytest.raises(ProtocolError, match="absolute"):
             run(client._session.ask(Op.TUNE, {"action": "import_statistics", "path": "here"}))
@@ -140,7 +140,9 @@ def test_a_cluster_chooses_tables_by_them(tmp_path: Path, tmp_data_dir: Path) ->
         wait_until(lambda: tuner_is_another(client, pid), "another tuner")
         next_generation(client)
         layout = client.tune_show()["layout"]
-        assert layout["statistics"] == "sampled" and "no file of this kind" in layout["statistics_error"]
+        assert (
+            layout["statistics"] == "sampled" and "file type is not recognised" in layout["statistics_error"]
+        )
         client.tune_clear_statistics()
         next_generation(client)
         shown = client.tune_show()

@@ -62,9 +62,9 @@ def test_after_compaction_and_when_empty(engine: Engine, path: Path) -> None:
 @pytest.mark.parametrize(
     ("damage", "message"),
     [
-        (lambda data: data[:-1], "cut short"),
+        (lambda data: data[:-1], "truncated"),
         (lambda data: data.replace(b"a = 1", b"a = 2"), "damaged"),
-        (lambda data: data[:8] + b"\x63" + data[9:], "another format"),
+        (lambda data: data[:8] + b"\x63" + data[9:], "unsupported format"),
         (lambda data: b"", "empty"),
     ],
 )

@@ -58,7 +58,7 @@ def test_a_killed_coordinator_is_started_again(tmp_data_dir: Path) -> None:
             client.stop_cluster()
         _, errors = process.communicate(timeout=60.0)
         assert process.returncode == 0, errors
-        assert "ended by signal 9" in errors and "started again" in errors
+        assert "ended by signal 9" in errors and "restarting it" in errors
     finally:
         process.terminate()
         process.wait(60.0)

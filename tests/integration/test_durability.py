@@ -63,7 +63,7 @@ def test_what_is_durable_comes_back_from_snapshot_and_backup(tmp_data_dir: Path)
         client.subscribe("x = 7", id="gone")
         handle = client.subscribe("x = 7").handle
         backup.with_name("damaged").write_bytes(backup.read_bytes()[:-1])
-        with pytest.raises(StoreError, match="cut short"):
+        with pytest.raises(StoreError, match="truncated"):
             client.restore(backup.with_name("damaged"))
         life, now = client.hello()["life"], client.status()
         at = now["version"]

@@ -40,9 +40,9 @@ def test_a_matcher_over_the_socket(cluster: Cluster) -> None:
         found = client.publish([{"x": 20.5}, {"x": 1000}], ids=True)
         assert found.ids_of(0) == ["11", "12", "13", "14", "17", "18", "19", "20"]
         assert found.ids_of(1) == ["15"]
-        with pytest.raises(ProtocolError, match="is not tuned"):
+        with pytest.raises(ProtocolError, match="does not support tuning"):
             client.tune_now()
-        with pytest.raises(ProtocolError, match="takes no backup over"):
+        with pytest.raises(ProtocolError, match="cannot restore a backup"):
             client.restore("nothing")
         assert client.verify()["differences"] == 0
         client.unsubscribe_many([f"{number:02d}" for number in range(50) if number != 16])

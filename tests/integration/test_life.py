@@ -246,7 +246,7 @@ def test_starts_in_a_row_find_what_was_there_and_its_schema(tmp_data_dir: Path) 
         assert len(client.publish([event])[0]) == 1
         assert sorted(client.publish([{"whne": 3}]).refused) == [0]
         client.subscribe("when exists")
-    with pytest.raises(StartError, match="another schema") as caught:
+    with pytest.raises(StartError, match="different schema") as caught:
         Cluster(tmp_data_dir, schema=Schema((Attribute("when", "string"),))).start()
     assert caught.value.seen == ["(closed)", "when"]
     with Cluster(tmp_data_dir, schema=schema) as cluster, cluster.client() as client:

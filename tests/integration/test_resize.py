@@ -98,7 +98,7 @@ def test_a_resize_that_cannot_be_changes_nothing() -> None:
         with pytest.raises(LimitError, match="too many workers"):
             client.resize(64, 64)
         for wrong in (0, -1, 1.5, "2", None, True):
-            with pytest.raises(ProtocolError, match="not an integer above 0"):
+            with pytest.raises(ProtocolError, match="must be a positive integer"):
                 run(client._session.ask(Op.RESIZE, {"shards": wrong, "replicas": 1}))
         found = client.status()
         assert (found["shards"], found["replicas"], len(found["workers"])) == (1, 1, 1)

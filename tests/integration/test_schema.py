@@ -65,7 +65,7 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
             session = other._session
             definition = {"type": "item", "name": "kind", "optional": False}
             run(session.ask(Op.SCHEMA, {"action": "extend_type", "definition": definition}))
-        with pytest.raises(ProtocolError, match="no such action"):
+        with pytest.raises(ProtocolError, match="unknown schema action"):
             run(other._session.ask(Op.SCHEMA, {"action": "remove_type"}))
         assert other.schema_show() == extended
         other.subscribe('kind UNDER "dining"', id="dining")
@@ -83,7 +83,7 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
         assert "kind (optional)" in CliRunner().invoke(cli, ["schema", "show", "--data", str(data)]).output
         refused = CliRunner().invoke(cli, ["schema", "extend-type", "item", "kind", "--data", str(data)])
         assert refused.exit_code != 0
-    with pytest.raises(StartError, match="another schema"):
+    with pytest.raises(StartError, match="different schema"):
         Cluster(data_dir=data, shards=1, replicas=1, schema=Schema((Attribute("price", "float"),))).start()  # type: ignore[arg-type]
     with Cluster(data_dir=data, shards=1, replicas=1, schema=GIVEN) as cluster, cluster.client() as client:
         assert client.schema_show() == extended and is_extension(extended, GIVEN)

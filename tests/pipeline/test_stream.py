@@ -173,7 +173,7 @@ def test_what_cannot_be_streamed_is_refused_at_once(spark: SparkSession, tmp_pat
     with pytest.raises(CallerError, match="not a streaming DataFrame"):
         match_stream(spark.range(1), tmp_path / "layout", tmp_path / "o", tmp_path / "c")
     shutil.rmtree(tmp_path / "layout")
-    with pytest.raises(StoreError, match="no layout folder"):
+    with pytest.raises(StoreError, match="not a layout folder"):
         start(spark, tmp_path)
     assert not (tmp_path / "checkpoint").exists()
 

@@ -108,9 +108,9 @@ class Answering:
 def unanswered(seen: str | None = None) -> ClusterError:
     """Return the error of a subscription that is made, without an answer from the retained events."""
     return ClusterError(
-        "the retained events could not be looked at; the subscription is made",
+        "the subscription was created, but retained events could not be searched",
         seen=seen,
-        remedy="Publishers that repeat their events reach it; the status says what was lost.",
+        remedy="Publish the events again to reach this subscription. `status` reports lost events.",
     )
 
 

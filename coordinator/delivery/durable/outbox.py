@@ -154,7 +154,7 @@ class Outbox:
                 "too many durable receivers",
                 seen=len(self.receivers),
                 limit=self._bounds.receivers_max,
-                remedy="Forget those that are not used any more: `pubsub-cluster forget`.",
+                remedy="Remove unused receivers with `pubsub-cluster forget`.",
                 limit_name="durable_receivers_max",
             )
         receiver = Receiver(self._next_receiver, owner, name)
@@ -239,7 +239,7 @@ class Outbox:
             for share in record.shares:
                 receiver = share.receiver
                 if receiver in self.receivers:
-                    assert receiver.queue[-1] is share, "records fail from the end"
+                    assert receiver.queue[-1] is share, "failed records must be the newest ones"
                     receiver.queue.pop()
                     receiver.next = share.first
                     self.share_count -= 1
@@ -302,7 +302,7 @@ class Outbox:
             return None
         if sequence > receiver.kept:
             raise ProtocolError(
-                "an acknowledgement of what was never told", seen=sequence, limit=receiver.kept
+                "cannot acknowledge a notification that has not been sent", seen=sequence, limit=receiver.kept
             )
         if sequence > receiver.acked:
             receiver.acked = sequence

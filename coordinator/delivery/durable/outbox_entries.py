@@ -122,11 +122,11 @@ def open_record(publisher: str, batch_id: str, shares: bytes, body: bytes, crc: 
     """
     try:
         if zlib.crc32(body) != crc:
-            raise ValueError(f"CRC-32 {zlib.crc32(body)}, written was {crc}")
+            raise ValueError(f"CRC-32 {zlib.crc32(body)}, expected {crc}")
         return OpenRecord(publisher, batch_id, decode_shares(shares), _decode_body(body))
     except (ValueError, msgspec.MsgspecError) as error:
         raise StoreError(
             "a record for durable receivers cannot be read",
             seen=str(error),
-            remedy="The file is damaged: what it held for receivers is lost with it.",
+            remedy="The outbox file is damaged; the notifications in this record are lost.",
         ) from error

@@ -145,7 +145,7 @@ class OutboxStore:
             (found,) = connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone()
             if found != OUTBOX_FORMAT:
                 raise StoreError(
-                    "the outbox of durable receivers is of another format",
+                    "the outbox of durable receivers has an unsupported format",
                     seen=found,
                     limit=OUTBOX_FORMAT,
                     remedy="Start the version of pubsub-cluster that wrote this data directory.",
@@ -182,7 +182,8 @@ class OutboxStore:
             raise StoreError(
                 "the outbox of durable receivers is damaged",
                 seen=f"record {number}: {error} ({self.path})",
-                remedy="Move the file away: receivers and what was kept for them are lost with it.",
+                remedy="Move the file away to start without it. This discards all durable receivers and "
+                "their notifications.",
             ) from None
 
     def start(self) -> None:
@@ -236,7 +237,7 @@ class OutboxStore:
                 connection.executescript(f"PRAGMA incremental_vacuum({PAGES_PER_SHRINK})")
             self.free_pages = _free_pages(connection)
         except sqlite3.Error as failure:
-            log.warning("the outbox of durable receivers does not shrink: %s", failure)
+            log.warning("cannot shrink the outbox of durable receivers: %s", failure)
             self.free_pages = 0
 
     @fault_point("outbox.report")

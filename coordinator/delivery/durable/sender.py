@@ -124,7 +124,7 @@ class DurableSender:
         """Take records that the disk was asked for; one that is damaged is lost."""
         self._reading.difference_update(numbers)
         if done.error is not None:
-            log.error("what is kept for durable receivers cannot be read: %s", done.error)
+            log.error("stored notifications for durable receivers cannot be read: %s", done.error)
             for receiver in self._outbox.receivers.connected():
                 receiver.is_blocked = True  # for a while
             return
@@ -134,7 +134,9 @@ class DurableSender:
                 continue
             count = self._outbox.lost(number)
             if count:
-                log.error("record %d is damaged, and lost to %d durable receivers", number, count)
+                log.error(
+                    "outbox record %d is damaged; %d durable receivers lose its notifications", number, count
+                )
         self._ready.update(dict.fromkeys(self._outbox.receivers.connected()))
 
     def end(self, receiver: Receiver, identity: bytes, why: str) -> None:

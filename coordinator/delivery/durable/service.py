@@ -122,7 +122,7 @@ class DurableService:
         window = WINDOW_DEFAULT if window is None else window
         if type(window) is not int or not 1 <= window <= WINDOW_MAX:
             raise ProtocolError(
-                "`window` is a number of notifications", seen=window, limit=f"1 to {WINDOW_MAX:,}"
+                "`window` must be an integer in the allowed range", seen=window, limit=f"1 to {WINDOW_MAX:,}"
             )
         receiver = self.outbox.receivers.find(owner, name)
         if receiver is not None and receiver.is_open:
@@ -162,7 +162,7 @@ class DurableService:
             It is no number, or of what was never told.
         """
         if type(number) is not int or type(sequence) is not int:
-            raise ProtocolError("an acknowledgement has two integers", seen=[number, sequence])
+            raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
         receiver = self.outbox.acknowledge(number, sequence)
         if receiver is not None and receiver.identity is not None:
             self._pusher.wake(receiver)
@@ -190,7 +190,7 @@ class DurableService:
         encoded = encode_body(body)
         if len(encoded) > RECORD_SIZE_BYTES_MAX:
             raise LimitError(
-                "the batch tells durable receivers too much",
+                "the batch's durable notifications exceed the size limit",
                 seen=len(encoded),
                 limit=RECORD_SIZE_BYTES_MAX,
                 remedy="Publish fewer events at a time.",
@@ -200,10 +200,10 @@ class DurableService:
             self._outstanding and self._outstanding_bytes + len(encoded) > OUTSTANDING_SIZE_BYTES_MAX
         ):
             raise BusyError(
-                "too much waits to be kept for durable receivers",
+                "the outbox write queue is full",
                 seen=len(self._outstanding),
                 limit=OUTSTANDING_MAX,
-                remedy="Send again after `retry_after_s`.",
+                remedy="Retry after `retry_after_s`.",
                 retry_after_s=BUSY_RETRY_AFTER_S,
             )
         staged = self.outbox.stage(publisher, batch_id, body.told(), len(encoded))
@@ -255,7 +255,7 @@ class DurableService:
 
     def _on_made(self, row: StoredReceiver, error: StoreError | None) -> None:
         receiver = self.outbox.receivers.get(row.number)
-        assert receiver is not None, "a receiver is forgotten when it is durable"
+        assert receiver is not None, "a receiver is only removed after it is stored"
         asking = self._asking.pop(row.number)
         if error is None:
             receiver.is_open = True

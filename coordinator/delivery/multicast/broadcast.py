@@ -86,7 +86,7 @@ class Broadcast:
         size_bytes = sum(map(len, pieces))
         if topic in self._whole and size_bytes > MESSAGE_SIZE_BYTES_MAX:
             raise LimitError(
-                "a record is too large for a message to a group",
+                "the multicast message is too large",
                 seen=size_bytes,
                 limit=MESSAGE_SIZE_BYTES_MAX,
                 limit_name="MESSAGE_SIZE_BYTES_MAX",

@@ -121,7 +121,7 @@ def _read_unwanted(socket: Any, framed: bytes, messages: int) -> None:
         record = framed[FRAME.size :]
         is_one = is_whole(FRAME.unpack(framed[: FRAME.size]), record)
         if not is_one or Record(record).entries(mine).numbers:
-            raise AssertionError("another record than was written")
+            raise AssertionError("the record read differs from the record written")
 
 
 def _record() -> list[bytes]:

@@ -233,7 +233,7 @@ class GroupManager:
             self._fail({"error": "the tuner died"}, now_s)
 
     def _fail(self, error: dict[str, Any], now_s: float) -> None:
-        log.error("groups were not formed: %s", error)
+        log.error("could not build multicast groups: %s", error)
         self._look_at_s = now_s + min(FAILURE_PAUSE_S * 2.0**self._failures, FAILURE_PAUSE_S_MAX)
         self._failures += 1
         self._summary = {**self._summary, "error": error}

@@ -240,7 +240,7 @@ def test_a_question_is_answered_in_slices_and_in_time() -> None:
     found, none, defect = question.answers
     told = orjson.loads(found)
     assert (told["count"], told["events"][0]["event"], none) == (1, {"n": 1}, b"")
-    assert "could not be looked at" in orjson.loads(defect)["error"]["condition"]
+    assert "could not be searched" in orjson.loads(defect)["error"]["condition"]
     question = Question(wire.Ask(0, 50, 10, items), until_s=0.0)
     answering.work(question, until_s=1e12)
     assert question.is_done and all("error" in orjson.loads(answer) for answer in question.answers)

@@ -133,11 +133,11 @@ def test_compaction_may_be_killed_at_any_instant(
 @pytest.mark.parametrize(
     ("damage", "said"),
     [
-        (lambda data: data[: len(data) // 2], "cut short"),
-        (lambda data: data[:10], "no file of this kind|cut short"),
+        (lambda data: data[: len(data) // 2], "truncated"),
+        (lambda data: data[:10], "file type is not recognised|truncated"),
         (lambda data: data[:400] + bytes(64) + data[464:], "is damaged"),
-        (lambda data: b"another " + data[8:], "no file of this kind"),
-        (lambda data: data[:8] + bytes([PACKED_FORMAT + 1]) + data[9:], "another format"),
+        (lambda data: b"another " + data[8:], "file type is not recognised"),
+        (lambda data: data[:8] + bytes([PACKED_FORMAT + 1]) + data[9:], "unsupported format"),
     ],
 )
 def test_a_damaged_snapshot_is_said_and_passed_over(
@@ -199,7 +199,7 @@ def test_a_packed_file_replaces_another_only_when_it_is_complete(tmp_path: Path)
     with opened(path, "test") as found:
         assert found.facts == {"n": 1} and found.column("a").tolist() == list(range(10))
     assert [entry.name for entry in tmp_path.iterdir()] == ["file"]
-    with pytest.raises(StoreError, match="another kind"), opened(path, "backup"):
+    with pytest.raises(StoreError, match="wrong kind"), opened(path, "backup"):
         pass
 
 
@@ -257,13 +257,13 @@ def test_a_backup_takes_the_place_of_another_and_of_nothing_else(
     assert list(beside.parent.iterdir()) == [beside]
     good.write_bytes(beside.read_bytes()[:-10])  # a damaged backup may be replaced
     for path in (pipe, data_dir / STORE_FILE, tmp_path / "no-backup"):
-        with pytest.raises(StoreError, match="nothing else"):
+        with pytest.raises(StoreError, match="is not a backup"):
             back_up(path)
     assert pipe.is_fifo() and (data_dir / STORE_FILE).read_bytes() == stored
     for path in (good, good, empty):
         back_up(path)
         prepare_restore(task_for(data_dir, registry, path))
-    with pytest.raises(StoreError, match="no regular file"):
+    with pytest.raises(StoreError, match="not a regular file"):
         prepare_restore(task_for(data_dir, registry, pipe))  # which nobody writes to, ever
 
 
@@ -278,15 +278,15 @@ def test_a_backup_that_cannot_be_restored_changes_nothing(
     before = sorted(entry.name for entry in data_dir.rglob("*"))
     whole = path.read_bytes()
     for data, said in (
-        (whole[:-100], "cut short"),
+        (whole[:-100], "truncated"),
         (whole[:200] + b"?" + whole[201:], "damaged"),
-        (b"{}", "no file of this kind"),
+        (b"{}", "file type is not recognised"),
     ):
         path.write_bytes(data)
         with pytest.raises(StoreError, match=said):
             prepare_restore(task_for(data_dir, registry, path))
     path.write_bytes(whole)
-    with pytest.raises(StoreError, match="another schema"):
+    with pytest.raises(StoreError, match="different schema"):
         other = '{"attributes": [{"name": "x", "domain": "float"}]}'
         prepare_restore(task_for(data_dir, registry, path, given_schema=other))
     with pytest.raises(StoreError, match="no such file"):

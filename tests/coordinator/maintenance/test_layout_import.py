@@ -85,7 +85,7 @@ def test_a_table_with_changes_of_its_own_is_left_alone(tmp_path: Path) -> None:
     store.commit([Change(1, SUBSCRIBE, 1, "mine", "me", b'"a = 1"', None, None)])
     store.close()
     build_folder(tmp_path / "layout", rows())
-    with pytest.raises(StartError, match="holds subscriptions already"):
+    with pytest.raises(StartError, match="already contains subscriptions"):
         open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
     again = ChangeLog(tmp_path, "full")
     assert [change.subscription_id for change in again.replay()] == ["mine"]
@@ -104,7 +104,7 @@ def test_the_same_settings_start_it_again_and_another_folder_does_not(tmp_path: 
     store.commit([Change(8, SUBSCRIBE, 8, "more", "me", b'"a = 1"', None, None)])
     store.close()
     assert [found.error for found in store.poll()] == [None]
-    with pytest.raises(StartError, match="holds subscriptions already"):
+    with pytest.raises(StartError, match="already contains subscriptions"):
         open_store(config_of(tmp_path, tmp_path / "other"), tmp_path)
 
 
@@ -120,8 +120,8 @@ def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: 
         assert store.is_empty() and store.stored_schema() is None
         store.close()
 
-    refused("another schema", schema=Schema((Attribute("a", "string"),)))
-    refused("more subscriptions", limits=Limits(subscriptions_max=3))
+    refused("different schema", schema=Schema((Attribute("a", "string"),)))
+    refused("subscription limit", limits=Limits(subscriptions_max=3))
     with monkeypatch.context() as patch:
         patch.setattr(layout_folder, "_versions", lambda: [0, 0])
         refused("another version")
@@ -147,5 +147,5 @@ def _killed(*_: Any) -> None:
 def test_a_folder_without_changes_is_for_matching_alone(tmp_path: Path) -> None:
     made = build_folder(tmp_path / "layout", rows())
     layout_folder.publish_generation(tmp_path / "layout", made._replace(changes=()))
-    with pytest.raises(StoreError, match="matching alone"):
+    with pytest.raises(StoreError, match="matching only"):
         open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)

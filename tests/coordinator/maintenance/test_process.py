@@ -70,7 +70,7 @@ def test_a_backup_that_does_not_fit_into_shared_memory_is_refused(
     monkeypatch.setattr(
         "pubsub_cluster.coordinator.maintenance.backup.free_shared_bytes", lambda: free_bytes[0]
     )
-    with pytest.raises(StoreError, match="no room in /dev/shm"):
+    with pytest.raises(StoreError, match="not enough space in /dev/shm"):
         prepare_restore(task_for(tmp_path, registry, path, catalogue=present.name))
     assert not (tmp_path / RESTORE_FILE).exists()
     free_bytes[0] = None

@@ -123,7 +123,7 @@ def test_another_format_is_refused(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / STORE_FILE) as connection:
         connection.execute("UPDATE meta SET value = '99' WHERE key = 'format'")
     connection.close()
-    with pytest.raises(StoreError, match="another format"):
+    with pytest.raises(StoreError, match="unsupported format"):
         ChangeLog(tmp_path, "full")
 
 
@@ -160,7 +160,7 @@ def test_a_table_that_has_lost_its_end_is_refused_until_the_loss_is_accepted(tmp
     written(tmp_path, 5)
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
         connection.execute("DELETE FROM changes WHERE first_version > 3")
-    with pytest.raises(StoreError, match="ends before the last change that was acknowledged") as caught:
+    with pytest.raises(StoreError, match="ends before the last acknowledged change") as caught:
         ChangeLog(tmp_path, "full")
     assert "version 5" in str(caught.value)
     (tmp_path / MARKS_FILE).unlink()

@@ -38,7 +38,7 @@ def test_a_child_that_cannot_be_started_is_tried_again(
         if call == "pidfd":
             patch.setattr(os, "pidfd_open", refuses)
         assert list(backend.spawn_due(1.0)) == []
-        assert "worker 0 cannot be started; seen Resource temporarily unavailable" in caplog.text
+        assert "worker 0 cannot be started: Resource temporarily unavailable" in caplog.text
         assert list(backend.spawn_due(1.0)) == []
     monkeypatch.setattr(children.subprocess, "Popen", Process)
     assert list(backend.spawn_due(1.0 + SPAWN_AGAIN_S)) == [0]

@@ -144,7 +144,7 @@ def test_where_there_are_no_tables_yet_those_of_the_first_layout_are_frozen(
 
 
 def failing(*_: Any) -> None:
-    raise StoreError("the settings could not be kept")
+    raise StoreError("the settings could not be saved")
 
 
 def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
@@ -152,7 +152,7 @@ def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
     parts.knobs.set("rp_min", 10)
     before = parts.knobs.told()
     (tmp_path / f"{SETTINGS_FILE}.part").mkdir()  # in the way of what is written
-    with pytest.raises(StoreError, match="could not be kept"):
+    with pytest.raises(StoreError, match="could not be saved"):
         parts.knobs.set("bm_max", 1)
     with pytest.raises(LimitError, match="above `rp_min`"):
         parts.knobs.set("b_min", 11)

@@ -74,5 +74,5 @@ def test_the_largest_page_fits_and_a_larger_one_is_refused(slots: ResultSlots) -
 def test_a_page_that_does_not_add_up_is_refused(slots: ResultSlots, column: str, value: int) -> None:
     slots.write_page(0, 0, i4(1, 1), i4(5, 6))
     FamilySegment.attach("result_slot", slots.name, writable=True).column(column, 0)[0] = value
-    with pytest.raises(SegmentError, match="adds up"):
+    with pytest.raises(SegmentError, match="inconsistent page"):
         slots.read_page(0)

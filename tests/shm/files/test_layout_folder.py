@@ -74,7 +74,7 @@ def test_the_last_generations_are_kept_and_the_newest_is_in_force(tmp_path: Path
         write_generation(tmp_path)
     assert open_folder(tmp_path).generation == GENERATIONS_KEPT + 2
     assert open_folder(tmp_path, 3).generation == 3
-    with pytest.raises(StoreError, match="generation is gone"):
+    with pytest.raises(StoreError, match="generation no longer exists"):
         open_folder(tmp_path, 2)
 
 
@@ -86,7 +86,7 @@ def test_a_damaged_part_is_refused(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="damaged"):
         map_part(path)
     path.write_bytes(data[:-100])
-    with pytest.raises(StoreError, match="cut short"):
+    with pytest.raises(StoreError, match="truncated"):
         map_part(path)
 
 
@@ -106,5 +106,5 @@ def test_a_damaged_folder_is_refused(tmp_path: Path, body: str) -> None:
 
 
 def test_what_is_no_folder_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(StoreError, match="no layout folder"):
+    with pytest.raises(StoreError, match="not a layout folder"):
         open_folder(tmp_path / "nothing")

@@ -241,7 +241,7 @@ def test_a_sparse_segment_takes_only_what_is_reserved(owner: Owner) -> None:
     segment.reserve(1 << 30, 8 << 20)
     assert 8 << 20 <= taken_bytes() <= 14 << 20
     segment.array("u1", 1 << 30, 8 << 20)[:] = 1
-    with pytest.raises(SegmentError, match="no room"):
+    with pytest.raises(SegmentError, match="not enough space"):
         segment.reserve(1 << 31, 1 << 39)
     assert taken_bytes() <= 14 << 20
     assert Segment.attach(segment.name).array("u1", 1 << 30, 8 << 20).all()

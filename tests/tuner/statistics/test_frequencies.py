@@ -325,7 +325,7 @@ def test_a_damaged_or_foreign_file_is_refused(tmp_path: Path, monkeypatch: pytes
         with contextlib.suppress(StoreError):  # it may lie between two columns
             assert plain(read_frequencies(path).frequencies) == plain(counted([{"a": (1, "x")}]))
     path.write_bytes(good[:-1])
-    with pytest.raises(StoreError, match="cut short"):
+    with pytest.raises(StoreError, match="truncated"):
         read_frequencies(path)
     monkeypatch.setattr(frequencies_file, "STATISTICS_FORMAT", 2)
     path.write_bytes(good)

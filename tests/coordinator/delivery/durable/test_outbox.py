@@ -281,7 +281,7 @@ def test_only_what_was_told_can_be_acknowledged() -> None:
     outbox = outbox_with(BOUNDS, "ann")
     (receiver,) = outbox.receivers
     publish(outbox, "b1", 2)
-    with pytest.raises(ProtocolError, match="never told"):
+    with pytest.raises(ProtocolError, match="has not been sent"):
         outbox.acknowledge(receiver.number, 3)
     assert outbox.acknowledge(77, 1) is None, "a forgotten receiver"
     outbox.acknowledge(receiver.number, 2)

@@ -386,7 +386,7 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
     OutboxStore(tmp_path, "full").close()
     with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
         connection.execute("UPDATE meta SET value = '99' WHERE key = 'format'")
-    with pytest.raises(StoreError, match="another format"):
+    with pytest.raises(StoreError, match="unsupported format"):
         OutboxStore(tmp_path, "full")
     (tmp_path / OUTBOX_FILE).write_bytes(b"no database at all" * 100)
     with pytest.raises(StoreError, match="could not be opened"):
