@@ -1,4 +1,5 @@
-"""Builds layouts from the catalogue and from statistics of events.
+"""Builds layouts (the matching index) from the catalogue and event statistics.
 
-Start with `builder`, then `process`.
+`statistics` estimates selectivity, `model` describes the clauses, `planner` chooses hash tables and `packing`
+writes the arrays. `multicast` groups subscribers. Start with `builder`, then `process`.
 """

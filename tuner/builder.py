@@ -1,8 +1,11 @@
-"""The builder: from the catalogue as of one moment to a complete layout. Pure: same input, same bytes.
+"""Builds a complete layout from a catalogue snapshot. The same input gives the same bytes.
 
-Everything runs on whole columns; Python touches only distinct text constants, tables and Boolean programs.
-Steps: live rows by handle -> code spaces and label tests of the predicates in use -> a table or a slot for
-each clause -> entries (key or slot, residuals, target) -> packed sections -> partitions.
+1. Collect the live rows, sorted by handle.
+2. Build code spaces and label tests for the predicates in use.
+3. Choose the tables, and place each clause in a table or a slot.
+4. Pack the entries (key or slot, residuals, target) into sections and assign them to partitions.
+
+All steps are vectorised; Python loops only over distinct strings, tables and Boolean programs.
 """
 
 from __future__ import annotations
@@ -69,7 +72,7 @@ def build_layout(
     ----------
     catalogue : CatalogueReader
     counts : CatalogueCounts
-        As of the moment the layout is for.
+        The catalogue's counts at the snapshot.
     version : int
         Rows removed at this version or before are left out.
     sample : EventStatistics, optional
@@ -78,12 +81,12 @@ def build_layout(
     generation : int
     partition_count : int
     configuration : Configuration or callable, optional
-        Which tables there are, or who is asked with (work, constants, max_bytes) (`tuner.planner.live`); by
-        default the greedy's choice.
+        The tables, or a function of (work, constants, max_bytes) that chooses them (`tuner.planner.live`).
+        Defaults to the greedy algorithm.
     constants : CostConstants, optional
-        Of the cost model, as measured on this machine.
+        Cost model constants measured on this machine.
     max_bytes : int, optional
-        Bound of the tables and clusters that the greedy may choose.
+        Size limit for the tables and clusters that the greedy algorithm chooses.
 
     Returns
     -------
@@ -153,7 +156,7 @@ def _index(
     configuration: Configuration,
     partition_count: int,
 ) -> _Indexed:
-    """Deal all clauses to tables and slots, and pack them."""
+    """Place and pack all clauses, and assemble the index columns."""
     tables = _order_tables(configuration, work)
     row_once = _rows_of_one_clause(work.source)
     rows = RowTally(len(row_once))
@@ -187,7 +190,7 @@ def _index(
 
 
 class _Table(NamedTuple):
-    """A table to be packed: the attribute that it hangs off, its part codes, digits of each part."""
+    """A table to pack: its anchor attribute, and the code and radix of each key part."""
 
     anchor: int
     codes: list[int]
@@ -195,7 +198,7 @@ class _Table(NamedTuple):
 
 
 def _order_tables(configuration: Configuration, work: BuildInput) -> list[_Table]:
-    """Return the tables by what they hang off: the attribute that fewest events have."""
+    """Sort tables by their anchor: the attribute present in the fewest events."""
     present = work.statistics.present
     tables = []
     for schema in configuration.tables:
@@ -212,7 +215,7 @@ def _pack(
     row_once: Bools,
     rows: RowTally,
 ) -> tuple[TablePacker, Sections]:
-    """Deal clauses to tables and slots, and pack them; return also what slots lead to."""
+    """Place and pack the clauses; return the table packer and the slots' sections."""
     predicates, ways = work.predicates, work.ways
     cells = map_cells(work.spaces, predicates, configuration, work.statistics.label)
     lookup = find_lookup(predicates, ways, cells)
@@ -224,7 +227,7 @@ def _pack(
     order = residual_order(predicates, ways)
     blob = BlobWriter(4 * work.source.clause_count + 1024)
     packer = TablePacker(predicates, ways, lookup, cells, order, partition_count, blob, row_once)
-    release_memory()  # Without this what the steps leave behind adds up to more than the result.
+    release_memory()  # otherwise freed temporaries outgrow the layout itself
     for table in tables:
         mine = by_table.pop()
         row = work.source.rows_of(mine)
@@ -238,7 +241,7 @@ def _pack(
 
 
 class RowTally:
-    """Which rows have several entries.
+    """Tracks which rows have more than one entry.
 
     Attributes
     ----------
@@ -258,7 +261,7 @@ class RowTally:
 
 
 def _rows_of_one_clause(source: Source) -> Bools:
-    """Say which rows have one clause; clauses are in the order of rows."""
+    """Return which rows have one clause; clauses are in the order of rows."""
     if source.clause_row is None:
         return np.broadcast_to(np.True_, len(source.row_catalogue))
     row = source.clause_row

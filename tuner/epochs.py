@@ -1,7 +1,7 @@
-"""A new epoch: the catalogue's live rows in a segment of their own, written beside the coordinator.
+"""Compacts the catalogue into a new epoch: a segment with only the live rows.
 
-Until the coordinator has made it the catalogue (`coordinator.tuning.catalogue_compaction`) nobody reads it
-but the build of the generation that comes with it.
+The copy is private to the tuner until the coordinator switches to it
+(`coordinator.tuning.catalogue_compaction`).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pubsub_cluster.system.fault_points import fault_point
 
 MOVED_FAMILY = "moved"
 SPARE_DIVISOR, SPARE_ITEMS = 4, 1 << 16
-"""Room for numbers of what comes while the copy is made, as a part of those of what it holds, and beyond."""
+"""Spare capacity of the renumbering maps for rows added during the copy: a fraction plus a constant."""
 
 
 class Epoch(NamedTuple):
@@ -37,7 +37,7 @@ class Epoch(NamedTuple):
 
 
 class Catalogues:
-    """The catalogue segments that the tuner has mapped: the one in force, and a new epoch."""
+    """The catalogue segments mapped by the tuner: the active one and any new epoch."""
 
     def __init__(self) -> None:
         self._readers: dict[str, CatalogueReader] = {}
@@ -53,7 +53,7 @@ class Catalogues:
         self._readers[epoch.catalogue_segment] = epoch.reader
 
     def drop(self, name: str) -> None:
-        """Let go of a catalogue; one that is not mapped is no error."""
+        """Drop the reader of a catalogue, if it is mapped."""
         self._readers.pop(name, None)
 
 
@@ -66,16 +66,16 @@ def write_epoch(
     epoch: int,
     owner: Owner,
 ) -> Epoch:
-    """Copy what is live, and where everything went, into two new segments; complete when this returns.
+    """Write the live rows and the renumbering maps to two new segments.
 
     Parameters
     ----------
     catalogue : CatalogueReader
     counts : CatalogueCounts
     moment : tuple of int
-        Version, and the time in microseconds since the epoch: what was over by then is left out.
+        Version and Unix time in microseconds. Rows removed or expired by then are omitted.
     rows_max : int
-        Room of the copy.
+        Row capacity of the copy.
     epoch : int
         Number of the segments.
     owner : Owner
@@ -83,12 +83,12 @@ def write_epoch(
     Raises
     ------
     LimitError, SegmentError
-        No room; nothing is left behind.
+        Out of capacity or shared memory; no segment is left behind.
     """
     store = CatalogueStore.create(rows_max, owner, epoch)
     try:
         made, numbers = copy_live_rows(catalogue.columns, counts, moment[0], store, moment[1])
-        # Ahead of the coordinator's next rows: here nobody waits for pages.
+        # Allocate pages for the coordinator's next rows here, off its critical path.
         CatalogueWriter(store, made).ensure_capacity(NO_COUNTS)
         moved = _write_numbers(numbers, epoch, owner)
     except BaseException:

@@ -1,8 +1,7 @@
-"""Dense numbers for sets of small integers, found by a 64-bit hash of their members: columns, no objects.
+"""Interns sets of small integers as dense ids, by a vectorised 64-bit hash.
 
-A set's hash is the sum of its members' (splitmix64, Steele, Lea, Flood 2014), so it does not depend on their
-order. Two sets with one hash would share a number: at a million sets that is one chance in 40 million, and
-all that hangs on it is which table is thought worth having, never an answer.
+A set's hash is the sum of its members' splitmix64 hashes (Steele, Lea, Flood 2014), so order is irrelevant. A
+collision (one chance in 40 million at a million sets) affects only the choice of tables, never a match.
 """
 
 from __future__ import annotations
@@ -33,14 +32,14 @@ def mixed(value: I4 | I8, salt: int) -> U8:
 
 
 class KeyIds:
-    """Hashes to numbers from 0 on, in the order in which they were met.
+    """Assigns consecutive ids to hashes.
 
-    Most are in one sorted column; recent ones in a dictionary that is merged into it when it has grown.
+    Most are kept in a sorted array; recent ones in a dictionary that is merged in when it grows large.
 
     Attributes
     ----------
     count : int
-        Numbers given.
+        Number of ids assigned.
     """
 
     def __init__(self) -> None:
@@ -50,7 +49,7 @@ class KeyIds:
         self.count = 0
 
     def intern(self, keys: U8) -> tuple[I8, I8]:
-        """Number some hashes.
+        """Return the id of each hash, assigning new ids as needed.
 
         Returns
         -------

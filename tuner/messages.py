@@ -13,20 +13,20 @@ from pubsub_cluster.language.limits import INT64_MIN
 Counts: TypeAlias = tuple[int, ...]
 
 STATISTICS_KIND, STATISTICS_FORMAT = "statistics", 1
-"""Of a packed file with frequencies (`tuner.statistics.frequencies_file`)."""
+"""Kind and format version of a statistics file (`tuner.statistics.frequencies_file`)."""
 
 STATISTICS_FILE = "statistics.packed"
-"""Its name, in a folder that somebody counted into."""
+"""File name within the output folder of ``pipeline statistics``."""
 
 
 class TunerHello(msgspec.Struct, tag="tuner_hello", frozen=True):
-    """Tuner: I am up and want my setup."""
+    """Tuner: started; requests `TunerSetup`."""
 
     pid: int
 
 
 class TunerSetup(msgspec.Struct, tag="tuner_setup", frozen=True):
-    """Coordinator: the segments to read, and whose name new segments carry."""
+    """Coordinator: the configuration, the slab to read and the owner of new segments."""
 
     slab_segment: str
     cluster_id: str
@@ -38,7 +38,7 @@ class TunerSetup(msgspec.Struct, tag="tuner_setup", frozen=True):
 
 
 class SchemaExtended(msgspec.Struct, tag="schema", frozen=True):
-    """Coordinator: the schema, extended; batches after this message are read by it."""
+    """Coordinator: decode later batches with this extended schema."""
 
     schema: dict[str, Any]
 
@@ -54,15 +54,15 @@ class Measured(msgspec.Struct, tag="measured", frozen=True):
 
 
 class DeliveryMeasured(msgspec.Struct, tag="delivery_measured", frozen=True):
-    """Tuner: what the ways of delivery cost on this machine, nanoseconds; empty: it could not be measured."""
+    """Tuner: measured costs of the delivery methods in nanoseconds; empty if measuring failed."""
 
     costs: dict[str, float]
 
 
 class Check(msgspec.Struct, frozen=True):
-    """What was answered to one event of a batch: rows of a catalogue, and the moment it was matched at.
+    """A self-check request: the rows that one event matched, and the catalogue state at that time.
 
-    `row_count` rows of the `total_rows` are to be compared; the first `window_count` windows were there then.
+    The tuner verifies `row_count` of the `total_rows` rows, using the first `window_count` validity windows.
     """
 
     event_idx: int
@@ -76,7 +76,7 @@ class Check(msgspec.Struct, frozen=True):
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """A subscription that was in an answer and should not have been, or the other way round (`expected`)."""
+    """A self-check mismatch: a missed match if `expected`, otherwise a false one."""
 
     subscription_id: str
     handle: int
@@ -85,16 +85,16 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class Sample(msgspec.Struct, tag="sample", frozen=True):
-    """Coordinator: the batch in this chunk is yours to sample until you answer `SampleTaken`."""
+    """Coordinator: sample the batch in this chunk, which stays valid until `SampleTaken`."""
 
     chunk_idx: int
     check: Check | None = None
 
 
 class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
-    """Tuner: the chunk is free; `event_count` events were taken, the sample now holds `held_count`.
+    """Tuner: the chunk is free; `event_count` events were added and the sample holds `held_count`.
 
-    Of the check, if there was one: how many rows were compared, and what was not as it should be.
+    `checked_rows` and `differences` are the result of the self-check, if one was requested.
     """
 
     chunk_idx: int
@@ -105,10 +105,10 @@ class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
 
 
 class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
-    """Coordinator: build `generation` from this catalogue as of (counts, version).
+    """Coordinator: build `generation` from this catalogue as of (counts, version), merging the delta.
 
-    With an `epoch`, copy what is live at `version` into a new catalogue of that number first, without what
-    was over at `now_us`, and build the generation over that. One that `can_wait` gives way to all others.
+    With an `epoch`, first compact the catalogue, dropping rows removed by `version` or expired by `now_us`.
+    With `can_wait`, build at the lowest CPU priority.
     """
 
     generation: int
@@ -121,9 +121,9 @@ class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
 
 
 class Built(msgspec.Struct, tag="built", frozen=True):
-    """Tuner: the generation is complete in `segment`; the coordinator owns it from here.
+    """Tuner: the generation is complete; ownership of `segment` passes to the coordinator.
 
-    With a new epoch, `counts` are those of the new catalogue and `moved_segment` tells where everything went.
+    With a new epoch, `counts` describe the new catalogue and `moved_segment` holds the renumbering maps.
     """
 
     generation: int
@@ -137,7 +137,7 @@ class Built(msgspec.Struct, tag="built", frozen=True):
 
 
 class BuildFailed(msgspec.Struct, tag="build_failed", frozen=True):
-    """Tuner: no generation; the old one stays in force."""
+    """Tuner: the build failed; the previous generation stays active."""
 
     generation: int
     error: dict[str, Any]
@@ -145,7 +145,7 @@ class BuildFailed(msgspec.Struct, tag="build_failed", frozen=True):
 
 @dataclass(frozen=True)
 class Thresholds:
-    """What an operator has set; None: adaptive.
+    """Operator overrides of the dynamic algorithm's thresholds; None means adaptive.
 
     Attributes
     ----------
@@ -157,7 +157,7 @@ class Thresholds:
     Raises
     ------
     LimitError
-        One is negative, or both contradict each other.
+        A threshold is negative, or `b_min` exceeds `rp_min`.
     """
 
     bm_max: float | None = None
@@ -183,9 +183,9 @@ class Thresholds:
 
 
 class FormGroups(msgspec.Struct, tag="form_groups", frozen=True):
-    """Coordinator: form at most so many groups of these owners of a catalogue as of (counts, version).
+    """Coordinator: form up to `group_count` multicast groups of `owners`, as of (counts, version).
 
-    `number` counts these requests; the segment has it too.
+    `number` is the sequence number of the request and of the resulting segment.
     """
 
     number: int
@@ -197,10 +197,9 @@ class FormGroups(msgspec.Struct, tag="form_groups", frozen=True):
 
 
 class GroupsFormed(msgspec.Struct, tag="groups_formed", frozen=True):
-    """Tuner: the groups are complete in `segment`; the coordinator owns it from here.
+    """Tuner: the groups are complete; ownership of `segment` passes to the coordinator.
 
-    Without a segment there is nothing to form groups of: too few owners or events, or nothing that tells the
-    owners apart.
+    `segment` is empty if there are too few owners or events, or no attribute distinguishes the owners.
     """
 
     number: int
@@ -209,37 +208,36 @@ class GroupsFormed(msgspec.Struct, tag="groups_formed", frozen=True):
 
 
 class GroupsFailed(msgspec.Struct, tag="groups_failed", frozen=True):
-    """Tuner: no groups; the old ones stay in force."""
+    """Tuner: grouping failed; the previous groups stay active."""
 
     number: int
     error: dict[str, Any]
 
 
 class FrozenTable(msgspec.Struct, frozen=True):
-    """A table that stays, told by what no generation and no epoch numbers anew.
+    """A table identified by attribute names, which are stable across generations and epochs.
 
     Attributes
     ----------
     attributes : tuple of str
         Names.
     slices : tuple of int
-        Of each: how many slices it is cut in; 0 where it is looked up by label.
+        Slice count per attribute; 0 if it is looked up by label.
     """
 
     attributes: tuple[str, ...]
     slices: tuple[int, ...]
 
     def __post_init__(self) -> None:
-        """Refuse what no tuner could build: a file may have been edited."""
+        """Validate the table, which may come from a hand-edited file."""
         if len(set(self.attributes)) != len(self.slices) or len(self.attributes) != len(self.slices):
             raise ValueError(f"a frozen table has {self.slices} for the slices of {self.attributes}")
 
 
 class Tune(msgspec.Struct, tag="tune", frozen=True):
-    """Coordinator: from the next fold on these are the dynamic algorithm's thresholds.
+    """Coordinator: tuning settings, effective from the next build.
 
-    Where there are frozen tables, generations have these and no others, and nothing is decided. Tables are
-    chosen by the statistics in a file, where one is named, and else by a sample of events.
+    `frozen` fixes the set of tables. `statistics` names a file to use instead of the live event sample.
     """
 
     thresholds: Thresholds
@@ -248,7 +246,7 @@ class Tune(msgspec.Struct, tag="tune", frozen=True):
 
 
 class DropSegment(msgspec.Struct, tag="drop_segment", frozen=True):
-    """Coordinator: this segment, a layout or a catalogue, is unlinked; let go of it."""
+    """Coordinator: release this layout or catalogue segment, which has been unlinked."""
 
     segment: str
 
@@ -258,7 +256,7 @@ class TunerHeartbeat(msgspec.Struct, tag="tuner_heartbeat", frozen=True):
 
 
 class TunerShutdown(msgspec.Struct, tag="tuner_shutdown", frozen=True):
-    """Coordinator: leave."""
+    """Coordinator: exit."""
 
 
 ToTuner: TypeAlias = (

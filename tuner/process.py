@@ -1,7 +1,7 @@
-"""The tuner process: samples live events, builds generations, at low priority.
+"""The tuner process: samples live events and builds layouts at low priority.
 
-Started by module name: ``python -m pubsub_cluster.tuner.process``. It reads the catalogue and lent
-batches, writes new segments in the coordinator's name, and decides nothing about when they are used.
+Run as ``python -m pubsub_cluster.tuner.process``. It reads the catalogue and batches from shared memory and
+writes new segments. The coordinator owns those segments and decides when to activate them.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ log = logging.getLogger("pubsub_cluster.tuner")
 
 
 class TunerLoop:
-    """One tuner process.
+    """The tuner's message loop.
 
     Parameters
     ----------
@@ -78,7 +78,7 @@ class TunerLoop:
         self._is_worth_measuring = False
         self._measurement: Measurement | None = None
         self._constants: CostConstants | None = None
-        self._delivery: Measurement | None = None  # begins when somebody is to be told by groups
+        self._delivery: Measurement | None = None  # started by the first grouping request
         self._delivery_reported = False
         self._random = np.random.default_rng()
         self._tune = wire.Tune(wire.Thresholds())
@@ -87,7 +87,7 @@ class TunerLoop:
         self._held = HeldSegments()
 
     def run(self) -> int:
-        """Serve until told to stop."""
+        """Handle messages until shutdown."""
         self._send(wire.TunerHello(os.getpid()))
         while True:
             is_idle = not self._socket.poll(int(HEARTBEAT_S * 1_000))
@@ -102,7 +102,7 @@ class TunerLoop:
 
     @fault_point("tuner.message")
     def _handle(self, message: wire.ToTuner) -> bool:
-        """Do what a message says; return False when it says to leave."""
+        """Handle one message; return False on shutdown."""
         match message:
             case wire.TunerSetup():
                 self._configure(message)
@@ -113,8 +113,8 @@ class TunerLoop:
             case wire.Tune():
                 self._apply_settings(message)
             case wire.BuildLayout():
-                self._release_segments(math.inf)  # the new generation needs the room
-                # Not in the thread that is gentle: the measurement would have its priority, and end with it.
+                self._release_segments(math.inf)  # free memory for the new generation
+                # Not in the low-priority thread: the subprocess would inherit its priority and die with it.
                 self._wait_for_constants(CatalogueCounts(*message.counts).clauses)
                 if message.can_wait:
                     gently(functools.partial(self._build, message))
@@ -122,7 +122,7 @@ class TunerLoop:
                     self._build(message)
                 gently(release_memory)
             case wire.FormGroups():
-                self._delivery = self._delivery or Measurement(DELIVERY_MEASURE_MODULE)  # not gently either
+                self._delivery = self._delivery or Measurement(DELIVERY_MEASURE_MODULE)  # at normal priority
                 gently(functools.partial(self._form_groups, message))
                 gently(release_memory)
             case wire.DropSegment(segment):
@@ -132,7 +132,7 @@ class TunerLoop:
         return True
 
     def _release_segments(self, now_s: float) -> None:
-        """Let go of the segments for which it is time."""
+        """Release the segments that are due."""
 
         def free(names: list[str]) -> None:
             for name in names:
@@ -163,7 +163,7 @@ class TunerLoop:
                 except PubSubError as error:
                     log.warning("cannot read imported statistics, using sampled events: %s", error)
                     self._import_error = str(error)
-            self._live = LiveTables()  # other statistics, other tables: they are chosen anew
+            self._live = LiveTables()  # new statistics need a new choice of tables
         self._tune = tune
 
     @fault_point("tuner.sample")
@@ -223,7 +223,7 @@ class TunerLoop:
                 "build_cpu_ms": round((time.process_time() - cpu_started_s) * 1_000),
                 "write_ms": round((time.perf_counter() - built_s) * 1_000),
             }
-        except Exception as error:  # the generation in force stays; the coordinator records why
+        except Exception as error:  # the active generation stays; the coordinator records why
             log.exception("generation %d could not be built", request.generation)
             for name in made:
                 unlink_segment(name)
@@ -233,7 +233,7 @@ class TunerLoop:
                 if isinstance(error, PubSubError)
                 else ClusterError("the build failed", seen=repr(error))
             )
-            self._live = LiveTables()  # it may have been left half changed: the next try begins anew
+            self._live = LiveTables()  # discard state that may be half updated
             self._send(wire.BuildFailed(request.generation, shown.to_dict()))
             return
         name = segment.name
@@ -259,7 +259,7 @@ class TunerLoop:
         self._send(wire.GroupsFormed(request.number, segment, summary))
 
     def _known_events(self) -> dict[str, Any]:
-        """Return what the generation's estimates come from."""
+        """Describe the source of the statistics for the build summary."""
         if self._imported is None:
             error = {"statistics_error": self._import_error} if self._import_error else {}
             return {"statistics": "sampled", "sampled_events": self._events.event_count, **error}
@@ -276,7 +276,7 @@ class TunerLoop:
         epoch = write_epoch(catalogue, counts, moment, rows_max, request.epoch, self._owner)
         made += [epoch.catalogue_segment, epoch.moved_segment]
         self._catalogues.add(epoch)
-        # They know clauses by number; the tables they have chosen are known by their names.
+        # Compaction renumbers clauses, so only the choice of tables carries over.
         self._live = self._live.after_epoch(counts.clauses)
         self._live_over = epoch.catalogue_segment
         return epoch.reader, epoch.counts
@@ -287,7 +287,7 @@ class TunerLoop:
         return [decision_record(decision, catalogue.attribute_name) for decision in decisions]
 
     def _measure(self) -> None:
-        """Measure the machine's constants once they are of use, beside everything else, and tell them."""
+        """Start or poll the background cost measurements and report finished ones."""
         if self._delivery is not None and not self._delivery_reported and self._delivery.is_done():
             self._delivery_reported = True
             self._send(wire.DeliveryMeasured(self._delivery.values()))
@@ -304,7 +304,7 @@ class TunerLoop:
         self._send(wire.Measured(self._constants._asdict()))
 
     def _wait_for_constants(self, clause_count: int) -> None:
-        """Wait for the machine's constants, but not for long, and only for a build that is large."""
+        """Before a large build, wait a bounded time for the measured constants."""
         self._is_worth_measuring |= clause_count >= MEASURE_FROM_CLAUSES
         if self._constants is None and clause_count >= MEASURED_FROM_CLAUSES:
             self._measurement = self._measurement or Measurement()
@@ -317,14 +317,14 @@ class TunerLoop:
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run the tuner until it is told to stop or its coordinator dies."""
+    """Run the tuner until shutdown or until the coordinator dies."""
     parser = argparse.ArgumentParser(prog="pubsub_cluster.tuner.process")
     parser.add_argument("--endpoint", required=True)
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
     use_one_heap()
-    set_time_slice(DEFAULT_SLICE_US)  # its parent's are short
+    set_time_slice(DEFAULT_SLICE_US)  # do not inherit the short time slices of the parent
     configure_logging("tuner")
     return TunerLoop(options.endpoint).run()
 

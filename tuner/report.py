@@ -1,4 +1,4 @@
-"""What a layout looks like, in figures that JSON can carry; ``pubsub-cluster tune show`` prints them."""
+"""Summarises a layout as JSON-compatible data for ``pubsub-cluster tune show``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL
 from pubsub_cluster.tuner.planner.greedy import TABLES_MAX
 
 TABLES_SHOWN_MAX = TABLES_MAX
-"""All that there can be: `coordinator.tuning.settings` freezes what is told here."""
+"""Must cover all tables, because `coordinator.tuning.settings` freezes those in this report."""
 
 RETIRED_KEYS: dict[str, Any] = {
     "tree_choice": {"is_used": False, "reason": "layouts have no trees"},
@@ -51,7 +51,7 @@ def summarise(layout: LayoutView, attribute_name: Callable[[int], str]) -> dict[
 
 
 def describe_tables(layout: LayoutView, attribute_name: Callable[[int], str]) -> list[dict[str, Any]]:
-    """Return schema, form, clauses, clusters and expected cost of the dearest `TABLES_SHOWN_MAX` tables."""
+    """Describe the `TABLES_SHOWN_MAX` most expensive tables."""
     order = np.argsort(-layout.table_cost, kind="stable")[:TABLES_SHOWN_MAX]
     return [_describe(layout, table, attribute_name) for table in order.tolist()]
 

@@ -1,7 +1,7 @@
-"""A running cluster checks itself: an event's answer against brute force over some subscriptions.
+"""Verifies a running cluster's matches by brute force over sampled subscriptions.
 
-What the answer must be is worked out from the catalogue alone, in plain Python
-(`language.reference.normal_form`): no layout, no delta, no kernel and no encoder has a part in it.
+The expected result is computed from the catalogue in plain Python (`language.reference.normal_form`),
+independently of layouts, deltas, kernels and encoders.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ from pubsub_cluster.tuner.messages import Check, Difference
 DIFFERENCES_REPORTED_MAX = 8
 ROWS_PER_PAUSE = 8
 PAUSE_S, PAUSES_S_MAX = 0.002, 0.1
-"""After so many rows, and for one event: who needs the processor meanwhile would wait for a whole turn of it,
-though this process is behind all others, and an event is answered in less than that."""
+"""Pause after every `ROWS_PER_PAUSE` rows, and the total limit per event.
+
+Even at low priority, the check could otherwise delay a worker by a whole time slice.
+"""
 
 
 def is_match(catalogue: CatalogueReader, row: int, values: Values, check: Check) -> bool:
@@ -37,9 +39,9 @@ def is_match(catalogue: CatalogueReader, row: int, values: Values, check: Check)
 def check_event(
     catalogue: CatalogueReader, values: Values, check: Check, random: np.random.Generator
 ) -> tuple[int, list[Difference]]:
-    """Compare the answer that was given to an event with what it should be, for rows picked at random.
+    """Verify an event's matches on randomly chosen rows.
 
-    Half of them are rows of the answer, as far as it has so many. Of a small catalogue all rows are compared.
+    Up to half are rows that matched. A small catalogue is checked in full.
 
     Parameters
     ----------
@@ -52,7 +54,7 @@ def check_event(
     Returns
     -------
     tuple of (int, list of Difference)
-        How many rows were compared, and the first `DIFFERENCES_REPORTED_MAX` that are not as they should be.
+        The number of rows checked and the first `DIFFERENCES_REPORTED_MAX` mismatches.
     """
     answer = set(check.rows)
     differences: list[Difference] = []

@@ -1,12 +1,12 @@
-"""Access: through which slot a clause is reached, so that it is looked at only when it has a chance.
+"""Chooses access paths, so that a clause is checked only for events that might match it.
 
-Every predicate has one *way in* when it must hold: its point (equality), the points of its members (a small
-set), its bit, or else the "present" slot of its attribute. A clause hangs off the cheapest way in of its
-positive literals by estimated probability (the papers' nu), unless a table promises less
-(`tuner.model.tables`); one with none is always looked at. A Boolean program hangs off an access set: literals
-of which one must hold (AND: the cheapest child's set, OR: the union of all).
+Each predicate has one *access path*: the slot of its point (equality), of its members (a small set), of its
+bit, or else the "present" slot of its attribute. A clause uses the least probable path (the papers' nu) among
+its positive literals, unless a table is more selective (`tuner.model.tables`). A clause without a path is
+always checked. The access literal is dropped from the residuals if its slot implies it.
 
-The literal of a way in is left out of the residuals where reaching the slot implies it.
+A Boolean program uses an *access set*: literals of which at least one must hold. AND takes its cheapest
+child's set and OR takes the union.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ NO_ACCESS = np.inf
 
 
 class AccessPaths(NamedTuple):
-    """The way in of every predicate, and what is known of all slots.
+    """The access path of every predicate, and the probability and attribute of every slot.
 
     Attributes
     ----------
     probability : float64[P]
-        That the predicate holds for an event.
+        Probability that the predicate holds for an event.
     cost : float64[P]
-        Probability that the way in is open.
+        Probability that an event triggers the path.
     slot_start : int64[P+1]
     slot : int64[]
-        Slots of each predicate's way in.
+        Slots of each predicate's path.
     is_implied : bool[P]
         The slot implies the predicate.
     slot_probability : float64[S]
@@ -61,7 +61,7 @@ class AccessPaths(NamedTuple):
 def find_access_paths(
     spaces: CodeSpaces, predicates: Predicates, statistics: LabelStatistics, bit_probability: F8
 ) -> AccessPaths:
-    """Work out the way in of every predicate; `bit_probability` is that of each bit."""
+    """Compute every predicate's access path, given the probability of each bit."""
     attribute, lo, hi = predicates.attribute, predicates.lo, predicates.hi
     attribute_count, count = spaces.attribute_count, len(attribute)
     probability = _probabilities(spaces, predicates, statistics)

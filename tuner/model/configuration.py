@@ -1,12 +1,12 @@
-"""Configurations: which hash tables a layout has beside its slots, and what the choice is made from.
+"""The configuration of a layout (its hash tables) and the input for choosing one.
 
-A *table* has a schema of one to six layout attributes, each taken *by label* (equality, or a small set that
-registers under each member) or *by cell*. The slots (single labels, bits, "present", always) are the papers'
-single-attribute tables: every configuration has them, so they are never listed (RR-4089, section 3.2.3).
+A *table* is keyed by one to six attributes, each *by label* (an equality, or a small set registered under
+each member) or *by cell*. *Slots* (single labels, bits, "present", always) are the papers' single-attribute
+tables. Every configuration has them, so they are not listed (RR-4089, section 3.2.3).
 
-Cells: the labels of an attribute are cut into slices, in order; cell j covers slices j and j + 1. A range
-whose labels lie in two neighbouring slices is registered in one cell, and a value of slice b is looked up in
-cells b - 1 and b. With one slice there is no cell. After H-Tree, section 3.3, on labels and so exact.
+An attribute's labels are cut into ordered slices, and cell j covers slices j and j + 1. A range within two
+adjacent slices is registered in one cell; a value in slice b is looked up in cells b - 1 and b. A single
+slice has no cells. This is H-Tree, section 3.3, applied to labels and therefore exact.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Bools = npt.NDArray[np.bool_]
 
 
 class TableSchema(NamedTuple):
-    """What a table is looked up by.
+    """The key of a table.
 
     Attributes
     ----------
@@ -43,7 +43,7 @@ class TableSchema(NamedTuple):
 
 
 class Configuration(NamedTuple):
-    """Tables beside the slots, and the slices of attributes that are taken by cell somewhere.
+    """A layout's tables, and the slices of attributes that are looked up by cell.
 
     Attributes
     ----------
@@ -73,7 +73,7 @@ EMPTY_CONFIGURATION = Configuration((), ())
 
 
 class Problem(NamedTuple):
-    """What a configuration is chosen for, and what clauses are assigned from. All numbers are the layout's.
+    """The planner's input: clauses, predicates and statistics, in the layout's numbering.
 
     Attributes
     ----------
@@ -89,7 +89,7 @@ class Problem(NamedTuple):
         Labels under which it is registered by label: 1 for points, the members of a small set, otherwise 0.
     predicate_lo, predicate_hi : int32[P]
     predicate_probability : float64[P]
-        That it holds for an event.
+        Probability that it holds for an event.
     clause_start : int64[n+1]
     literal : int32[]
         ``2 * predicate + negated`` of each clause's literals.
@@ -145,7 +145,7 @@ class TableMembers(NamedTuple):
 
 
 def check_configuration(configuration: Configuration, label_count: Sequence[int] | I8) -> None:
-    """Refuse a configuration that no layout can have.
+    """Validate a configuration against a layout's attributes.
 
     Parameters
     ----------

@@ -1,10 +1,8 @@
-"""Constants of the cost model: what the steps of matching cost on a machine, in nanoseconds and bytes.
+"""Constants of the cost model: nanoseconds per matching step on a given machine.
 
-The papers' K_r, C_h and K_h (RR-4089, section 3.1.1) with more for what they fold into `checking`: the way to
-a cluster, a section that is more than flags, an entry, a further residual, and the forms that ranges stand in
-(`shm.index.blob`): mixed intervals, checked until one fails, and uniform columns, checked for all entries at
-once. `workers.calibration.measure` times such steps on this machine; the tuner starts it by module name,
-since it runs no kernels itself. The defaults are a measurement on a 2.3 GHz Xeon.
+They extend K_r, C_h and K_h of RR-4089, section 3.1.1, by splitting its `checking` term according to the
+section formats of `shm.index.blob`. `workers.calibration.measure` measures them in a subprocess, since the
+tuner runs no kernels. The defaults were measured on a 2.3 GHz Xeon.
 """
 
 from __future__ import annotations
@@ -25,13 +23,13 @@ class CostConstants(NamedTuple):
     Attributes
     ----------
     table_ns : float
-        K_r: looking at a table because the attribute that it hangs off is present.
+        K_r: visiting a table whose anchor attribute is present.
     probe_ns : float
         C_h: hashing a key, and reading and comparing its entry, with prefetch.
     probe_attribute_ns : float
         K_h: per attribute of the key.
     cell_ns : float
-        What a key costs beyond that where an event has several for a table: cells, and several values.
+        Extra cost per key when an event has several keys for a table.
     cluster_ns : float
         Going to a cluster that was found.
     entry_ns : float
@@ -80,12 +78,12 @@ log = logging.getLogger("pubsub_cluster.tuner")
 
 
 class Measurement:
-    """A measurement of constants in a process of its own, which ends with this one.
+    """Measures cost constants in a subprocess that exits with this process.
 
     Parameters
     ----------
     module : str, optional
-        Its process, which prints them by name, as JSON; by default that of the constants of matching.
+        Module to run, which prints the constants as a JSON object. Defaults to the matching calibration.
     """
 
     def __init__(self, module: str | None = None) -> None:
@@ -97,7 +95,7 @@ class Measurement:
             log.warning("the constants of the cost model cannot be measured: %s", error)
 
     def is_done(self, wait_s: float = 0.0) -> bool:
-        """Say whether the process has ended, after waiting for it at most so long."""
+        """Return whether the subprocess has exited, waiting up to `wait_s`."""
         try:
             return self._process is None or self._process.wait(wait_s) is not None
         except subprocess.TimeoutExpired:
@@ -112,7 +110,7 @@ class Measurement:
             return DEFAULT_CONSTANTS
 
     def values(self) -> dict[str, float]:
-        """Return what was measured, once it is done; nothing where that failed."""
+        """Return the measured values by name; empty if the measurement failed."""
         if self._process is None:
             return {}
         output, _ = self._process.communicate()

@@ -1,4 +1,4 @@
-"""Entries: what is packed into sections, and the shape of their residuals."""
+"""Index entries before packing, and the shape codes of their residuals."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _SHAPE_BITS = 20
 
 
 class Entries(NamedTuple):
-    """What is to be found through slots, or through the keys of one table.
+    """The entries reached through the slots, or through the keys of one table.
 
     Attributes
     ----------
@@ -31,7 +31,7 @@ class Entries(NamedTuple):
     once : bool[e]
         The target is a row that no other entry leads to.
     digits : int32[e, k] or None
-        Where equal keys may be of different accesses: what they stand for.
+        The key's parts, for tables whose keys may collide.
     cells : int
         How many of the last residuals of each entry are likely to hold.
     """

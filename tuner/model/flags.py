@@ -1,10 +1,9 @@
-"""Which tests get a flag: those of attributes with few of them, where many clauses ask.
+"""Chooses which label tests are precomputed as per-event flags.
 
-A flag is set when the event is laid out: each label has a list of the tests that it passes. Setting them
-costs a store for every test that holds, whoever asks; an interval or a set that is checked entry by entry
-costs a few nanoseconds each time. So an attribute's tests get flags when an event passes few of them,
-measured by how many clauses have one (RR-4089, section 2.1: the predicate bit vector); but not ranges that
-most clauses have, for which the clusters have a better form.
+Each label lists the tests it passes, and their flags are set once per event (the predicate bit vector of
+RR-4089, section 2.1). That costs a store per passing test, against a few nanoseconds per entry without a
+flag. An attribute gets flags when an event passes few of its tests relative to the clauses that use them.
+Ranges that most clauses have use uniform columns instead.
 """
 
 from __future__ import annotations
@@ -18,13 +17,11 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.shm.index.code_space import CodeSpaces, LabelTests
 
 STORES_PER_USE = 200.0
-"""An event may pass so many tests of an attribute if every clause has one: some 50 candidates are checked per
-event, and a check is worth about four stores."""
+"""Store budget for an attribute that every clause tests: about 50 checks per event at four stores each."""
 STORES_MAX = 256.0
 """Stores per event, over all attributes."""
 COMMON_USES = 0.5
-"""Ranges of an attribute that so many clauses have (per clause) have no flags: they stand in uniform columns,
-which are checked faster than flags (`tuner.packing.columns`)."""
+"""From this many uses per clause, ranges use the faster uniform columns (`tuner.packing.columns`)."""
 LIST_ITEMS_MAX = 1 << 22
 """Labels times tests of an attribute, and items of all lists."""
 

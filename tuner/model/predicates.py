@@ -1,9 +1,8 @@
-"""The layout's predicates: their numbers, their flags, and in which sort of column a literal goes.
+"""Numbers a layout's predicates and assigns their flags and column types.
 
-*Points* (one label) come first, by attribute and label; then bits; then other tests with a flag
-(`tuner.model.flags`); then all others, by attribute and interval. The members of small sets are points too,
-so that the set can be found under each of them; a point that no catalogue predicate stands for has the
-catalogue number -1.
+The order is: *points* (single labels) by attribute and label, bits, other flagged tests
+(`tuner.model.flags`), then the rest by attribute and interval. Members of small sets are also points, so that
+a set can be found under each member. A point with no catalogue predicate has catalogue number -1.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ SPREAD_MAX = 32
 """A set of up to this many members is registered under each of them."""
 
 INLINE_MIN = 256
-"""Intervals stand in the blob itself where an attribute has too many for their tests to stay in cache."""
+"""From this many intervals per attribute they are inlined in the blob, to avoid cache misses."""
 
 FLAG_COLUMN, INTERVAL_COLUMN, TEST_COLUMN = 0, 1, 2
 
@@ -89,7 +88,7 @@ class Predicates(NamedTuple):
 
     @property
     def flag_count(self) -> int:
-        """Those with a flag."""
+        """Number of predicates with a flag."""
         return self.slotted_count + self.flagged_count
 
     def point_at(self, attribute: I8, label: I8) -> I8:

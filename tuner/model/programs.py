@@ -1,8 +1,7 @@
-"""Boolean programs as the matching kernel runs them: one step per literal, with a jump for each outcome.
+"""Compiles Boolean programs from postfix code to the short-circuit steps that the kernel runs.
 
-The catalogue keeps postfix code. Here it becomes steps (literal, next step if it holds, next step if not), as
-positions within the program; `PROGRAM_HOLDS` and `PROGRAM_FAILS` end it. All jumps go forward: a literal is
-looked at once at most. What is likely to decide its connective at little cost comes first.
+A step is (literal, next step if true, next step if false); `PROGRAM_HOLDS` and `PROGRAM_FAILS` terminate.
+Jumps only go forward, so each literal is evaluated at most once. Cheap, decisive operands come first.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class _Node(NamedTuple):
     operands : tuple of _Node
         In the order of evaluation.
     probability : float
-        That it holds.
+        Probability that it holds.
     cost : float
         Literals that are looked at, on average.
     size : int
@@ -55,7 +54,7 @@ def step_programs(code: I4, start: I8, probability: F8) -> tuple[I4, I4]:
     start : int64[G+1]
         Programs in `code`.
     probability : float64[P]
-        That a predicate holds; predicates are taken as independent.
+        Probability that a predicate holds; predicates are taken as independent.
 
     Returns
     -------
@@ -73,7 +72,7 @@ def step_programs(code: I4, start: I8, probability: F8) -> tuple[I4, I4]:
 
 
 def expected_evaluations(code: I4, start: I8, probability: F8) -> F8:
-    """Return how many literals of each program are looked at on average; parameters as `step_programs`."""
+    """Return the expected number of literals evaluated per program; parameters as for `step_programs`."""
     codes, likely = code.tolist(), probability.tolist()
     bounds = itertools.pairwise(start.tolist())
     return np.array([_parse(codes[first:stop], likely).cost for first, stop in bounds], np.float64)

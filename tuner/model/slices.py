@@ -1,10 +1,9 @@
-"""Slices: how the labels of an attribute are cut so that ranges can be looked up by cell.
+"""Cuts an attribute's labels into slices so that ranges can be looked up by cell.
 
-Slices are about equally probable under the statistics, which is H-Tree's conversion to a uniform
-distribution (section 4), done on labels. Their number: H-Tree's tradeoff of filtration against space
-(section 3.5, formula 8) between L = 4, below which cells hardly filter, and R, the finest cut for which the
-ranges of the catalogue still fit cells. Space only counts where the caller bounds it: tables hold the
-occupied cells alone, so without a bound the best number is R itself.
+Slices are about equally probable, which is H-Tree's conversion to a uniform distribution (section 4). Their
+number trades filtering against space (section 3.5, formula 8), between L = 4, below which cells hardly
+filter, and R, the finest cut in which the ranges still fit cells. Tables store only occupied cells, so R is
+used unless the caller limits space.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ SLICES_LEAST = 4
 SLICE_COUNTS = (4, 5, 6, 7, 8, 9, 10, 12, 14, 16, 20, 24, 28, 32, 40, 48, 64, 80, 96, 128, 192, 256)
 RANGES_SAMPLED = 2_000
 WORTH_CELLS_MAX = 0.8
-"""Cells are of use when they let a range be looked at for less than this share of the events with a value."""
+"""Cells are used only if a range is then checked for less than this fraction of events with a value."""
 
 
 class Cells(NamedTuple):
@@ -32,7 +31,7 @@ class Cells(NamedTuple):
     cell : int32[P]
         -1: no range, or one that lies in no cell.
     probability : float64[P]
-        That an event looks the cell up; 0 without a cell.
+        Probability that an event looks the cell up; 0 without a cell.
     """
 
     cell: I4

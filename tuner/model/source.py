@@ -1,7 +1,7 @@
-"""What a layout is built from: live rows and their clauses, gathered from the catalogue as they are needed.
+"""Reads live rows and their clauses from the catalogue on demand.
 
-The catalogue's literals are read in blocks of clauses and never copied as a whole: a builder of millions of
-subscriptions may not need several times the memory of its result.
+Literals are read in blocks and never copied whole, which keeps the builder's peak memory close to the size of
+the layout.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Clauses(NamedTuple):
 
 
 def collect_source(columns: Any, counts: CatalogueCounts, version: int) -> Source:
-    """List rows below ``counts.rows`` that are not removed at `version`, by handle, and what they have."""
+    """Collect the clauses and programs of rows that are live at `version`, sorted by handle."""
     rows = live_rows(columns, counts.rows, version)
     blocks = [slice(first, first + BLOCK_CLAUSES) for first in range(0, len(rows), BLOCK_CLAUSES)]
     if all((_clauses(columns, rows[block])[1] == 1).all() for block in blocks):

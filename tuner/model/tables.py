@@ -1,6 +1,6 @@
-"""Tables: what can be looked up of predicates, and the keys that a table's clauses are found under.
+"""Table keys: which predicates can be looked up, how keys are computed and how they are hashed.
 
-Which clauses a table has is decided before (`tuner.packing.placement`); its keys are made when it is packed.
+`tuner.packing.placement` decides which clauses a table holds; keys are computed during packing.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ EXACT_KEYS_MAX = 1 << 62
 """Sums up to this make exact keys."""
 
 INEXACT_MULTIPLIERS = (1_000_000_007, 998_244_353, 754_974_721, 880_803_841, 469_762_049, 167_772_161)
-"""Of the digits of other keys; digits are below 2**31, so that no sum overflows."""
+"""Multipliers for keys too large to be exact. Digits are below 2**31, so sums cannot overflow."""
 
 HASH_LOAD = 0.8
 DIRECT_ENTRIES_PER_HASH_ENTRY = 16
 CHANCE_MIN = 1e-6
-"""Estimates below are not believed; products of six stay within float32."""
+"""Floor for probability estimates; keeps a product of six within float32."""
 
 NO_LOOKUP = np.float32(np.inf)
 
@@ -40,7 +40,7 @@ class CellMap(NamedTuple):
     cell : int32[P]
         -1: none.
     probability : float64[P]
-        That an event opens the cell.
+        Probability that an event opens the cell.
     """
 
     cell: I4
@@ -48,12 +48,12 @@ class CellMap(NamedTuple):
 
 
 class Lookup(NamedTuple):
-    """What can be looked up of each predicate, by part code kind (label, cell).
+    """The cost of looking up each predicate by label and by cell.
 
     Attributes
     ----------
     cost : tuple of float32[P]
-        Probability that the way is open; `NO_LOOKUP` where there is none.
+        Probability that an event triggers the lookup; `NO_LOOKUP` if it is not possible.
     member_count : int64[P]
         Keys by label that a predicate has.
     """
@@ -71,7 +71,7 @@ class TableKeys(NamedTuple):
     clause : int32[e]
         Which of the clauses.
     probability : float64[e]
-        That an event has the key.
+        Probability that an event has the key.
     digits : list of int32[e]
         Of each part.
     looked_up : int32[k, m]
@@ -155,7 +155,7 @@ def map_cells(
 
 
 def find_lookup(predicates: Predicates, ways: AccessPaths, cells: CellMap) -> Lookup:
-    """Say what can be looked up of each predicate."""
+    """Compute the lookup costs of every predicate."""
     by_label = (
         (predicates.attribute >= 0) & ways.is_implied & ~predicates.is_exists & ~predicates.is_impossible
     )
@@ -226,12 +226,12 @@ def table_keys(
 
 
 def hash_capacity(key_count: int) -> int:
-    """Return the entries that a hash of so many keys is looked up in, before its overflow."""
+    """Return the capacity of a hash table for `key_count` keys, excluding overflow."""
     return 1 << max(int(np.ceil(max(key_count, 1) / HASH_LOAD)) - 1, 1).bit_length()
 
 
 def is_direct(radix: list[int], key_count: int) -> bool:
-    """Say whether a table is better off with a position for every key there could be."""
+    """Return whether a direct-address array is preferable to a hash table."""
     product = 1
     for size in radix:
         product *= size

@@ -1,4 +1,4 @@
-"""The work of a builder: live clauses, and what they are made of, numbered and estimated."""
+"""Prepares the builder's input: live clauses, numbered predicates and probability estimates."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from pubsub_cluster.tuner.statistics.selectivity import EventSample, EventStatis
 
 
 class BuildInput(NamedTuple):
-    """What is known once predicates are numbered; `literal` is by literal of the catalogue."""
+    """Everything planning and packing need. `literal` maps catalogue literals to layout literals."""
 
     attribute_id: I4
     attribute_names: list[str]
@@ -46,7 +46,7 @@ class BuildInput(NamedTuple):
 def prepare(
     catalogue: CatalogueReader, counts: CatalogueCounts, version: int, sample: EventStatistics | None
 ) -> BuildInput:
-    """Gather what a layout is of, number its predicates and estimate them; as `build_layout`."""
+    """Collect live clauses, number their predicates and estimate probabilities; see `build_layout`."""
     source = collect_source(catalogue.columns, counts, version)
     use_count = literal_uses(source, counts.predicates)
     used = np.flatnonzero(use_count).astype(np.int32)

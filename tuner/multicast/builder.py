@@ -1,12 +1,10 @@
-"""Groups for delivery: who of those that are listened to wants to hear of the same events.
+"""Builds a cluster's multicast groups from the owners that have listeners.
 
-From the catalogue and the sampled events: a grid (`tuner.multicast.grid_choice`), how likely an event is in
-each of its cells, who is interested in each (`tuner.multicast.interest`), and groups of them
-(`tuner.multicast.groups`), for the coordinator in a segment of its own (`shm.buffers.group_map`).
+It chooses a grid (`grid_choice`), estimates each cell's probability, finds the interested owners
+(`interest`), groups the cells (`groups`) and writes a segment for the coordinator (`shm.buffers.group_map`).
 
-A sample of some thousand events leaves most cells of a grid empty that events will lie in all the same. So
-beside the n sampled events stands the root of n, spread over the cells as if attributes were independent:
-each cell that can be likely is grouped, and where the sample is large it decides.
+A few thousand sampled events leave most cells empty. The n events are therefore smoothed with a prior of
+weight sqrt(n) that treats attributes as independent, so that every plausible cell is grouped.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ from pubsub_cluster.tuner.multicast.interest import owner_cells
 from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
 
 EVENTS_MIN = 64
-"""Sampled events without which no groups are formed."""
+"""Minimum number of sampled events for forming groups."""
 OWNERS_MIN = 2
 
 
@@ -70,21 +68,21 @@ def build_groups(
     options: GroupOptions = GroupOptions(),  # noqa: B008
     seed: int = 1,
 ) -> BuiltGroups | None:
-    """Form groups of owners; None where there is nothing to form them of.
+    """Form groups of owners; None if there is too little data or no useful grid.
 
     Parameters
     ----------
     reader : CatalogueReader
     counts : CatalogueCounts
     version : int
-        Rows that are removed at it are left out.
+        Rows removed by this version are omitted.
     owners : int32[k]
-        Catalogue numbers of those who are listened to.
+        Catalogue numbers of the owners that have listeners.
     sample : RawBatch
         Events, none of them refused.
     options : GroupOptions
     seed : int
-        Of the estimate that chooses the grid.
+        Random seed for choosing the grid.
     """
     owners = np.unique(owners).astype(np.int32)
     if len(owners) < OWNERS_MIN or sample.event_count < EVENTS_MIN:
@@ -101,14 +99,12 @@ def build_groups(
 def form_group_map(
     reader: CatalogueReader, request: FormGroups, sample: RawBatch, segment_owner: Owner
 ) -> tuple[str, dict[str, Any]]:
-    """Form the groups that are asked for; return their segment, complete, and what there is to say of them.
-
-    The segment's name is empty where there is nothing to form groups of.
+    """Form the requested groups; return their segment name (empty if none were formed) and a summary.
 
     Raises
     ------
     SegmentError
-        No room.
+        Out of shared memory.
     """
     begin_s = time.process_time()
     asked = np.array(request.owners, np.int32)

@@ -1,23 +1,23 @@
-"""Cells into groups that waste little: Forgy k-means, pairwise grouping, spanning tree (RIABOV A.2, A.3).
+"""Clusters cells into groups: Forgy k-means, pairwise grouping and spanning tree (RIABOV A.2, A.3).
 
-The expected waste EW of a group is the expected number of its members who get a message of it in vain. With
-the corrected recursion of D-21 (the printed one lets its first term vanish while EW is 0) it is
+A group's expected waste EW is the expected number of members that receive a message they do not want. The
+paper's printed recursion loses its first term while EW is 0; corrected, it gives::
 
-    EW(G) = sum over cells c of p(c) * #(l(G) \\ l(c)) / p(G) = (p(G) * #l(G) - sum of p(c) * #l(c)) / p(G),
+    EW(G) = (p(G) * #l(G) - r(G)) / p(G),  where the reach r(G) = sum over cells c of p(c) * #l(c)
 
-so a group is known by p(G), its *reach* r(G) = sum of p(c) * #l(c), and #l(G). "The amount of increase in the
-expected number of wasted messages" when a cell joins a group, the paper's distance, can be read in two ways:
+The paper's distance, the increase in expected waste when a cell joins a group, has two readings::
 
-    mean    EW(G + c) - EW(G), as D-21 has it: of a message of the group; it may be negative
-    total   p(G + c) * EW(G + c) - p(G) * EW(G): of all messages; never negative
+    mean    EW(G + c) - EW(G): per message of the group; may be negative
+    total   p(G + c) * EW(G + c) - p(G) * EW(G): over all messages; never negative
 
-With `total`, and groups renewed by each move, Forgy k-means cannot but come to rest, in a local optimum of
-the total waste, which is what the paper says of it. With `mean`, or groups renewed once per pass (D-20), it
-may run in circles, and wastes more on the paper's own workload. Which optimum it comes to depends on where it
-starts: from the heaviest cells, as in the paper, which want much the same, it ends worse than pairwise
-grouping, and from pairwise grouping of the heaviest cells better (ADR 20). So these are the default, and the
-others are there to compare. Where p are counts of events all sums are exact, each quotient is rounded once,
-and the result depends on nothing but the input. Ties go to a cell's own group, then to the lowest number.
+With `total` and an update after every move, k-means converges to a local optimum, as the paper states. With
+`mean`, or one update per pass, it may cycle and wastes more on the paper's workload. Seeded with the heaviest
+cells, as in the paper, it ends worse than pairwise grouping because those cells are alike; seeded with a
+pairwise grouping of them, it ends better. The better variants are the defaults and the others remain for
+comparison.
+
+With event counts as weights, sums are exact and results deterministic. Ties go to a cell's own group, then to
+the lowest number.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ import numpy.typing as npt
 from pubsub_cluster.language.arrays import F8, I4, I8, U8
 
 PASSES_MAX = 100
-"""Of Forgy k-means; the paper limits them too and does not say to how many (RIABOV-21)."""
+"""Pass limit of Forgy k-means. The paper has one too but does not give its value."""
 
 SEED_CELLS = 1_000
-"""That pairwise grouping starts Forgy k-means from, at least: its time grows with their square."""
+"""Minimum number of cells grouped pairwise to seed k-means; the time is quadratic in it."""
 BLOCK_CELLS = 64
 
 Measure: TypeAlias = Literal["total", "mean"]
@@ -44,12 +44,12 @@ METHODS = ("forgy", "pairwise", "spanning-tree")
 
 
 class CellGrouping(NamedTuple):
-    """Cells in groups.
+    """An assignment of cells to groups.
 
     Attributes
     ----------
     group : int32[T]
-        Of each cell; each group has some.
+        The group of each cell. No group is empty.
     passes : int
         Over all cells, the first assignment not counted; 0 where the method makes none.
     is_stable : bool
@@ -83,13 +83,13 @@ def form(method: str, weight: F8, bits: U8, group_count: int, measure: Measure =
 
 
 def expected_waste(weight: F8, reach: F8, size: I8) -> F8:
-    """Return EW of groups by p, reach and number of members (D-21); 0 of an empty one."""
+    """Return each group's EW from its probability, reach and size; 0 for an empty group."""
     waste: F8 = (weight * size - reach) / np.where(weight > 0, weight, 1.0)
     return waste
 
 
 def _waste(measure: Measure, weight: F8, reach: F8, size: I8) -> F8:
-    """Return what a distance is the difference of."""
+    """Return the waste under `measure`; distances are differences of it."""
     return expected_waste(weight, reach, size) if measure == "mean" else weight * size - reach
 
 
@@ -107,22 +107,22 @@ def forgy(
     start: Start = "pairs",
     passes_max: int = PASSES_MAX,
 ) -> CellGrouping:
-    """Form groups by Forgy k-means (RIABOV A.2; D-20).
+    """Form groups by Forgy k-means (RIABOV A.2).
 
-    Some cells found the groups, all others join the closest of these. In a pass over all cells each leaves
-    its group, unless it is the last one there, and joins the closest.
+    Some cells seed the groups and the rest join the closest. Each pass then moves every cell to its closest
+    group, unless that would empty its own.
 
     Parameters
     ----------
     weight, bits, group_count, measure
         As for `form`; the heaviest cells first.
     renewal : {"move", "pass"}
-        When groups are taken anew: at each move, so that a cell's own is judged without it; or when a pass is
-        over, so that all are judged as they were before it, a cell's own with it.
+        Update groups after each move (a cell's own group is evaluated without it) or after each pass (with
+        it).
     start : {"pairs", "heaviest", "growing"}
-        What founds the groups: pairwise grouping of the first cells, twice as many as groups and
-        `SEED_CELLS` at least; or, as in the paper, each of the first cells one. The others then join them
-        as they were founded, or, ``growing``, one after the other, each the groups that those before it made.
+        ``pairs`` seeds by pairwise grouping of the first ``max(SEED_CELLS, 2 * group_count)`` cells.
+        ``heaviest`` seeds each group with one cell, as in the paper. ``growing`` does too, but updates the
+        groups as each remaining cell joins.
     passes_max : int
     """
     if group_count >= len(weight):
@@ -156,7 +156,7 @@ def forgy(
 
 
 class _KMeansState:
-    """Groups of Forgy k-means: their cells, members, p and reach.
+    """The state of Forgy k-means: each group's cells, members, probability and reach.
 
     Parameters
     ----------
@@ -199,13 +199,13 @@ class _KMeansState:
         return self._increase(cells[:, None], joint, self._size, self._group_weight, self._group_reach)
 
     def _increase(self, cells: I8, joint: I8, size: I8, weight: F8, reach: F8) -> F8:
-        """Return the increase of waste as cells join groups, which then have so many members."""
+        """Return the increase in waste when cells join groups, which then have `joint` members."""
         after = _waste(self._measure, weight + self._weight[cells], reach + self._reach[cells], joint)
         found: F8 = after - _waste(self._measure, weight, reach, size)
         return found
 
     def closest(self, cell: int) -> int:
-        """Return the closest group of a cell, its own judged without it."""
+        """Return a cell's closest group, evaluating its own group without it."""
         own = int(self.group[cell])
         others = np.flatnonzero(self.group == own)
         members = np.bitwise_or.reduce(self._bits[others[others != cell]], axis=0)
@@ -222,7 +222,7 @@ class _KMeansState:
         return best if distances[best] < distances[own] else own
 
     def renew(self, moves: list[tuple[int, int]]) -> None:
-        """Move cells, and take the groups that they leave and join anew."""
+        """Move cells and recompute the affected groups."""
         touched = {int(self.group[cell]) for cell, _ in moves} | {new for _, new in moves}
         for cell, new in moves:
             self.group[cell] = new
@@ -248,9 +248,9 @@ def _pair_distances(measure: Measure, number: int, weight: F8, reach: F8, bits: 
 
 
 def pairwise(weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> CellGrouping:
-    """Form groups by pairwise grouping (RIABOV A.3; D-22): join the closest two until few enough are left.
+    """Form groups by repeatedly merging the closest two (RIABOV A.3).
 
-    A joined pair takes the place of its first. Parameters are those of `form`.
+    A merged pair keeps the lower number. Parameters are those of `form`.
     """
     pairs = _Pairs(weight, bits, measure)
     for _ in range(len(weight) - group_count):
@@ -259,7 +259,7 @@ def pairwise(weight: F8, bits: U8, group_count: int, measure: Measure = "total")
 
 
 class _Pairs:
-    """Groups, each under the number of its first cell, and to each the closest of a higher number."""
+    """The state of pairwise grouping: groups by first cell, each with its closest higher-numbered group."""
 
     def __init__(self, weight: F8, bits: U8, measure: Measure) -> None:
         self._measure = measure
@@ -311,12 +311,10 @@ class _Pairs:
 
 
 def spanning_tree(weight: F8, bits: U8, group_count: int, measure: Measure = "total") -> CellGrouping:
-    """Form groups by a minimum spanning tree (RIABOV A.3; D-22); parameters are those of `form`.
+    """Form groups by a minimum spanning tree (RIABOV A.3); parameters are those of `form`.
 
-    All distances are taken once; edges come by increasing distance until `group_count` components are left.
-    Edges of one distance come in the order of their cells, so the tree is unique, and Prim's algorithm finds
-    it, in memory that grows with the cells and not with their pairs; its last edges are those that never
-    come.
+    Edges are added by increasing distance until `group_count` components remain. Ties are broken by cell
+    order, so the tree is unique and Prim's algorithm can find it in linear memory.
     """
     count = len(weight)
     size = _count(bits)

@@ -1,19 +1,15 @@
-"""A grid over the event space: which cell an event lies in (RIABOV A.2; D-19).
+"""A grid over the event space that maps each event to a cell (RIABOV A.2).
 
-Each attribute of the grid is a *dimension*, divided into cells:
+Each attribute is a *dimension* with these cells, for the value types found in the sample::
 
-    0 missing | numbers: (-inf, cut 0], (cut 0, cut 1], ... (last cut, inf) | each listed text, any other text
-    | false, true
+    missing | (-inf, cut 0], ... (last cut, inf) | each listed string, any other | false, true
 
-A dimension has the sections of the kinds that its sampled values have; the cells of a grid are the products
-of its dimensions' cells, numbered row by row, the last dimension fastest. An event that is no point of the
-grid (a value of a kind without a section, several values of one attribute, an event that was refused) lies
-*outside*: it belongs to the catch-all set S_0 of the paper's section 4. Number cells are open below and
-closed above, as the paper's are; the outermost ones have no end, so that the grid covers every rectangle. "At
-most C intervals of equal length" (A.2) is the spacing ``equal``; ``quantile`` makes them equally likely.
+Grid cells are numbered in row-major order. An event is *outside* if it was refused, has several values for an
+attribute, or has a value of a type without cells; it then belongs to the catch-all set S_0 (section 4).
+Numeric cells are open below and closed above, and the outermost are unbounded. Spacing ``equal`` is the
+paper's; ``quantile`` makes cells equally likely.
 
-Sets of cells are bitmaps over the cells in which the last dimension begins a new word: `Grid.pack`,
-`Grid.unpack`.
+Sets of cells are bitmaps in which each row starts a new word (`Grid.pack`, `Grid.unpack`).
 """
 
 from __future__ import annotations
@@ -34,7 +30,7 @@ Spacing: TypeAlias = Literal["quantile", "equal"]
 Bools: TypeAlias = npt.NDArray[np.bool_]
 
 CELLS_MAX = 1 << 17
-"""Of a grid; each owner has a bit for each."""
+"""Maximum cells per grid; each owner needs one bit per cell."""
 CELLS_PER_ATTRIBUTE_DEFAULT = 16
 OUTSIDE, MISSING = -1, 0
 WORD_BITS = 64
@@ -141,7 +137,7 @@ class Dimension(NamedTuple):
         )
 
     def cell_name(self, cell: int) -> str:
-        """Return what a person calls a cell."""
+        """Return a readable name for a cell."""
         if cell == MISSING:
             return "missing"
         if cell >= self.first_boolean:
@@ -216,7 +212,7 @@ class Grid(NamedTuple):
         return row * self.row_words + word, bit.astype(np.uint64)
 
     def cell_name(self, cell: int) -> str:
-        """Return what a person calls a cell: ``price (3, 7], venue xetra``."""
+        """Return a readable name for a cell, such as ``price (3, 7], venue xetra``."""
         places = np.unravel_index(cell, self.shape)
         pairs = zip(self.dimensions, places, strict=True)
         return ", ".join(f"{one.attribute} {one.cell_name(int(place))}" for one, place in pairs)
@@ -337,6 +333,6 @@ def as_float(whole: I8, part: F8) -> F8:
 
 
 def is_exact(numbers: F8) -> Bools:
-    """Return where `as_float` has not rounded for certain."""
+    """Return which results of `as_float` are guaranteed exact."""
     found: Bools = np.abs(numbers) < _EXACT_BELOW
     return found

@@ -1,11 +1,9 @@
-"""Which attributes divide the event space into cells for groups, and into how many: chosen by cost.
+"""Chooses the attributes and resolution of the multicast grid.
 
-A grid costs what it cannot tell apart: an event is as if sent to all who are interested in its *cell*, so a
-grid is as good as the mean of #l(g) over events is small. (With a group for each cell that is the number of
-receipts; the ones who are interested in the event itself are the same for all grids, so the rest is waste.)
-It is estimated on some sampled events and all clauses of some owners, and lowered step by step: each step
-divides one attribute further, or begins to divide by one, the one that lowers the mean most per doubling of
-the cells. It ends when the cells are as many as can be grouped, or nothing is gained any more.
+An event reaches every owner interested in its cell, so the objective is to minimise the mean of #l(g) over
+events. It is estimated from sampled events and all clauses of sampled owners. Each greedy step refines the
+attribute that lowers the mean most per doubling of the cells, until the cell limit is reached or the gain is
+negligible.
 """
 
 from __future__ import annotations
@@ -35,17 +33,17 @@ from pubsub_cluster.tuner.statistics.event_rows import pick_events
 STEPS = (2, 4, 8, 16, 32, 64)
 """Cells of an attribute, for each kind of its values."""
 OCCUPIED_CELLS_MAX = 4_096
-"""Cells that may have events: products of those that each attribute's events lie in."""
+"""Limit on the product of each attribute's occupied cells."""
 ATTRIBUTES_MAX = 8
-"""That are tried: those that most literals are about."""
+"""Number of candidate attributes; those with the most literals are tried."""
 ESTIMATE_EVENTS = 256
 ESTIMATE_CLAUSES = 1 << 14
 GAIN_MIN = 0.002
-"""Of the mean, per doubling of the cells."""
+"""Minimum relative reduction of the mean per doubling of the cells."""
 
 
 class _Step(NamedTuple):
-    """An attribute divided so far."""
+    """An attribute at one resolution."""
 
     dimension: Dimension
     occupied: int
@@ -60,14 +58,14 @@ def choose_grid(
     sample: RawBatch,
     random: np.random.Generator,
 ) -> Grid | None:
-    """Return the grid for the interests of some owners; None where no attribute tells them apart.
+    """Choose a grid for the given owners; None if no attribute distinguishes them.
 
     Parameters
     ----------
     reader : CatalogueReader
     counts : CatalogueCounts
     version : int
-        Rows that are removed at it are left out.
+        Rows removed by this version are omitted.
     owners : int32[k]
         Catalogue numbers.
     sample : RawBatch
@@ -95,7 +93,7 @@ def choose_grid(
 
 
 class _Estimate:
-    """Some clauses against some events.
+    """Estimates the quality of grids from sampled clauses and events.
 
     Attributes
     ----------
@@ -115,7 +113,7 @@ class _Estimate:
         self._reader, self._counts, self._sample = reader, counts, sample
         source = collect_source(reader.columns, counts, version)
         clause, owner = _clauses_of(source, owners, counts.owners)
-        # Sorted by owner; where each one's begin.
+        # Clauses are sorted by owner; `_start` holds each owner's first.
         self._clauses = gather(source, clause)
         self._start = np.flatnonzero(np.append(True, owner[1:] != owner[:-1]))[: len(owner)]
         self._clause_count = len(clause)
@@ -131,9 +129,10 @@ class _Estimate:
         self._tried: dict[tuple[str, int], _Step] = {}
 
     def next_steps(self, steps: dict[str, _Step]) -> Iterator[tuple[str, _Step]]:
-        """Yield for each attribute all steps that divide its events further.
+        """Yield every finer resolution of each attribute.
 
-        Not only the next one: where intervals are wide, halves tell nobody apart that eighths do.
+        Trying only the next is not enough: with wide intervals, eighths may separate owners that halves do
+        not.
         """
         for name in self.names:
             occupied = steps[name].occupied if name in steps else 1
@@ -160,15 +159,15 @@ class _Estimate:
             cell = dimension.locate(self._events.attributes.get(name), self._events.event_count)
             found = Literals(self._reader, self._counts, dimension, self._used).of_clauses(self._clauses)
             side = found[:, np.maximum(cell, 0)]
-            side[:, cell == OUTSIDE] = True  # it may be told to anybody
+            side[:, cell == OUTSIDE] = True  # an event outside the grid may reach any owner
             self._tried[name, cells] = _Step(dimension, max(occupied, 1), side)
         return self._tried[name, cells]
 
 
 def _clauses_of(source: Source, owners: I4, owner_count: int) -> tuple[I8, I4]:
-    """Return all clauses of as many owners as have `ESTIMATE_CLAUSES`, in their order, and whose they are.
+    """Return the clauses and owners of the first owners that fit in `ESTIMATE_CLAUSES`.
 
-    One owner's are cut off where they are too many alone.
+    If the first owner alone has more, its clauses are truncated.
     """
     chosen = OwnerSet.of(owners, owner_count)
     clauses, whose = [np.zeros(0, np.int64)], [np.zeros(0, np.int32)]

@@ -1,18 +1,14 @@
-"""Groups of subscribers for multicast: the subscription clustering of RIABOV (section 4, A.1, A.2).
+"""Multicast groups by the subscription clustering of RIABOV (section 4, A.1, A.2).
 
-The cells of a grid (`tuner.multicast.grid`) with l(g), those who are interested in them
-(`tuner.multicast.interest`), and p(g), how many sampled events lie in them, become at most n groups:
+Each grid cell g has a set of interested owners l(g) (`interest`) and an event weight p(g).
 
-1. Cells of the same l(g) are one *hyper-cell* that has all their events; to join them wastes nothing.
-2. The T hyper-cells of the greatest p(g) * #l(g) are kept (step 0; D-19). All else is the catch-all set S_0:
-   cells that nobody is interested in, that no sampled event lies in, that were not kept, and events that lie
-   outside the grid.
-3. The kept ones are formed into groups with as little expected waste as possible
-(`tuner.multicast.clustering`).
+1. Cells with the same l(g) are merged into a *hyper-cell*, which adds no waste.
+2. The T hyper-cells with the largest p(g) * #l(g) are kept (A.2, step 0). All other cells, and events outside
+   the grid, form the catch-all set S_0.
+3. The kept cells are clustered into at most n groups with little expected waste (`clustering`).
 
-The group of an event is that of its cell; all who are interested in the event are members of it (RIABOV-11).
-Here is how it is done of owners and cells at hand; `pipeline.groups.job` does the same on Spark, from the
-same parts.
+An event goes to the group of its cell, which contains every owner interested in it. This module works in
+memory; `pipeline.groups.job` runs the same steps on Spark.
 """
 
 from __future__ import annotations
@@ -44,7 +40,7 @@ _SIGNATURE_BYTES = 16
 
 
 class GroupOptions(NamedTuple):
-    """How groups are formed.
+    """Options for forming groups.
 
     Attributes
     ----------
@@ -53,9 +49,9 @@ class GroupOptions(NamedTuple):
     kept_max : int
         T, the most hyper-cells that are grouped.
     method : str
-        Of `group_forming.METHODS`.
+        One of `tuner.multicast.clustering.METHODS`.
     measure : {"total", "mean"}
-        What a distance is the increase of, see `group_forming`; D-21 has ``mean``.
+        The distance measure; see `tuner.multicast.clustering`.
     hyper_cells : bool
         False: cells of the same members are kept and grouped one by one, as in the paper's appendix.
     """
@@ -68,7 +64,7 @@ class GroupOptions(NamedTuple):
 
 
 class Interests(NamedTuple):
-    """Who is interested in which cells.
+    """The cells that each owner is interested in.
 
     Attributes
     ----------
@@ -83,15 +79,14 @@ class Interests(NamedTuple):
 
 
 class CellTotals(NamedTuple):
-    """What is known of the members of all cells; adds up over disjoint sets of owners.
+    """The member count and signature of each cell; mergeable across disjoint sets of owners.
 
     Attributes
     ----------
     size : int64[cells]
         #l(g).
     signature : uint64[cells, 2]
-        Exclusive or of 128-bit hashes of the members' names: equal where l(g) is equal, and else different,
-        unless two hashes of so many bits meet.
+        XOR of 128-bit hashes of the members' names. Identifies l(g), barring collisions.
     """
 
     size: I8
@@ -132,7 +127,7 @@ class Groups(NamedTuple):
     size : int64[n]
         #M_q, members.
     probability : float64[n]
-        That an event lies in the group's cells; what is missing to 1 is that of S_0.
+        Probability that an event lies in the group's cells; what is missing to 1 is that of S_0.
     waste : float64[n]
         EW: members who are not interested in an event of the group, on average.
     formed : CellGrouping
@@ -149,12 +144,12 @@ class Groups(NamedTuple):
 
     @property
     def expected_waste(self) -> float:
-        """Members who get an event in vain: mean over all events, those of S_1 to S_n sent to groups."""
+        """Mean number of uninterested receivers per event, if events of S_1 to S_n are multicast."""
         return float((self.probability * self.waste).sum())
 
     @property
     def expected_receivers(self) -> float:
-        """Members who get an event: mean over all events, those of S_1 to S_n sent to their groups."""
+        """Mean number of receivers per event, if events of S_1 to S_n are multicast."""
         return float((self.probability * self.size).sum())
 
     def to_json(self) -> dict[str, Any]:
@@ -174,7 +169,7 @@ class Groups(NamedTuple):
 
 
 class FormedGroups(NamedTuple):
-    """Groups and who is in them.
+    """Groups with their members.
 
     Attributes
     ----------
@@ -257,7 +252,7 @@ def catalogue_interests(
 
 
 def cell_totals(interests: Interests, grid: Grid) -> CellTotals:
-    """Return what is known of the members of all cells."""
+    """Return the member count and signature of each cell."""
     size = np.zeros(grid.cell_count, np.int64)
     signature = np.zeros((grid.cell_count, 2), np.uint64)
     for name, words in zip(interests.owners, interests.cells, strict=True):
@@ -324,7 +319,7 @@ def pack_bits(is_in: Bools) -> U8:
 def describe_groups(
     grid: Grid, kept: KeptCells, formed: CellGrouping, sizes: I8, event_count: float
 ) -> Groups:
-    """Return what there is to say of groups of kept hyper-cells.
+    """Compute the cell map, probabilities and waste of a grouping.
 
     Parameters
     ----------

@@ -1,15 +1,11 @@
-"""Who is interested in which cells of a grid: l(g) of RIABOV A.2 (D-19), for all cells g at once.
+"""Computes l(g), the owners interested in each grid cell g (RIABOV A.2).
 
-l(g) is the set of subscribers who have a subscription that some event in the cell g may match; subscribers
-are the owners of the catalogue, and subscriptions without one have nobody to be sent to. What a literal says
-of an attribute of the grid becomes the set of cells in which it may hold; a clause is a box, the product of
-these sets over the dimensions; an owner's interest is the union of their clauses' boxes. Never too small: an
-event of a cell that matches a subscription finds its owner in l(g), so in the cell's group (RIABOV-11). It is
-exact for rectangles, and otherwise too large at most: literals on attributes outside the grid, patterns on
-texts that are not listed and comparisons of two attributes are taken as if they could hold. Validity windows
-are not looked at.
+A literal maps to the cells where it may hold, a clause to the product of those sets (a box), and an owner to
+the union of its boxes. Subscriptions without an owner are ignored.
 
-Work goes owner by owner in blocks, so that memory is bounded whatever the number of subscriptions.
+The result is exact for rectangles and otherwise conservative, so a matching owner is always in its event's
+group. Literals on other attributes, patterns on unlisted strings and comparisons of two attributes are
+assumed to hold, and validity windows are ignored. Owners are processed in blocks to bound memory.
 """
 
 from __future__ import annotations
@@ -60,7 +56,7 @@ class _Boxes(NamedTuple):
 def owner_cells(
     reader: CatalogueReader, counts: CatalogueCounts, grid: Grid, version: int = 0, share: Share = ALL_OWNERS
 ) -> Iterator[OwnerCells]:
-    """Give the interests of a catalogue's owners, block by block, owners ascending.
+    """Yield the interests of a catalogue's owners in blocks, owners ascending.
 
     Parameters
     ----------
@@ -68,9 +64,9 @@ def owner_cells(
     counts : CatalogueCounts
     grid : Grid
     version : int
-        Rows that are removed at it are left out.
+        Rows removed by this version are omitted.
     share : Slice or Chosen
-        Of the owners.
+        The owners to include.
 
     Yields
     ------
@@ -83,7 +79,7 @@ def owner_cells(
 
 
 def rectangle_cells(owner: I4, lo: Sequence[F8], hi: Sequence[F8], grid: Grid) -> Iterator[OwnerCells]:
-    """Give the interests of owners of rectangles, open below and closed above (RIABOV section 1).
+    """Yield the interests of owners of rectangles, open below and closed above (RIABOV section 1).
 
     Parameters
     ----------
@@ -208,7 +204,7 @@ def _cells_of_program(code: list[int], literals: list[Literals], grid: Grid) -> 
 
 
 class Literals:
-    """In which cells of a dimension each literal of the catalogue may hold.
+    """The cells of one dimension in which each catalogue literal may hold.
 
     Attributes
     ----------
@@ -315,7 +311,7 @@ def literal_cells(predicate: Predicate, dimension: Dimension) -> Bools:
     kind, numbers = predicate.value_kind, dimension.numbers
     is_point = predicate.kind is PredicateKind.RANGE and predicate.lo is not None
     if kind is ValueKind.TEXT and is_point and predicate.lo == predicate.hi:
-        # Most predicates on texts are one of a million of these: no cell is asked one by one.
+        # Fast path for string equality, by far the most common case.
         cell = _text_cell(dimension, predicate.lo)
         if cell is not None:
             holds[cell] = True
@@ -360,7 +356,7 @@ def _text_cell(dimension: Dimension, text: Any) -> int | None:
 
 
 def _other_text(predicate: Predicate, listed: tuple[bytes, ...]) -> tuple[bool, bool]:
-    """Say whether a predicate may hold, and may fail, for a text that is not listed."""
+    """Return whether a predicate may hold, and may fail, for a text that is not listed."""
     texts = [value for kind, value in predicate.constants if kind is ValueKind.TEXT]
     if predicate.kind is PredicateKind.TEXT:
         return True, True

@@ -1,4 +1,4 @@
-"""Some of a catalogue's owners: a share of them all, or those that are chosen."""
+"""Subsets of a catalogue's owners: a modulo partition or an explicit set."""
 
 from __future__ import annotations
 
@@ -11,37 +11,37 @@ from pubsub_cluster.tuner.multicast.grid import Bools
 
 
 class OwnerPartition(NamedTuple):
-    """The share of one of several who divide a catalogue's owners: those with ``owner % of == number``."""
+    """The owners with ``owner % of == number``."""
 
     number: int = 0
     of: int = 1
 
     def has(self, owner: I4) -> Bools:
-        """Return which owners are in the share; -1, nobody, is not."""
+        """Return which owners are in the partition; -1 (no owner) never is."""
         found: Bools = (owner >= 0) & (owner % self.of == self.number)
         return found
 
 
 class OwnerSet(NamedTuple):
-    """Some of a catalogue's owners.
+    """An explicit set of owners.
 
     Attributes
     ----------
     is_chosen : bool[owners + 1]
-        By owner; the last stands for nobody and is False.
+        Indexed by owner; the last item, for -1 (no owner), is False.
     """
 
     is_chosen: Bools
 
     @classmethod
     def of(cls, owners: I4, owner_count: int) -> OwnerSet:
-        """Return the choice of some owners of so many."""
+        """Return the set of `owners` out of `owner_count`."""
         is_chosen = np.zeros(owner_count + 1, np.bool_)
         is_chosen[owners] = True
         return cls(is_chosen)
 
     def has(self, owner: I4) -> Bools:
-        """Return which owners are chosen; -1, nobody, is not."""
+        """Return which owners are in the set; -1 (no owner) never is."""
         found: Bools = self.is_chosen[owner]
         return found
 

@@ -1,10 +1,8 @@
-"""Packing: entries that share a slot or a table's key, as sections of the blob (`shm.index.blob` has the
-form).
+"""Packs entries that share a slot or key into blob sections (format: `shm.index.blob`).
 
-Entries are sorted by key, then by the shape of their residuals; each such group is a section, cut to a
-bounded size. Large groups are sorted by their residuals, column after column, so that the kernel tests a
-literal once per run (`tuner.packing.section_formats`). Clusters of slots are dealt
-to partitions of about equal expected cost; partitions are what shards get.
+Entries are sorted by key and residual shape, and each run becomes sections of bounded size. Large runs are
+also sorted by their residuals so that the kernel tests a shared literal once (`section_formats`). The slots'
+clusters are balanced by expected cost across partitions, the units assigned to shards.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ CLUSTER_NS, ENTRY_NS = 25.0, 1.2
 """Expected cost of reaching a cluster and of checking one of its entries, nanoseconds."""
 
 HEAVY_SHARE = 50
-"""A cluster with more than 1/50 of a partition's fair share of the cost is dealt on its own."""
+"""A cluster costing more than 1/50 of a partition's fair share is assigned individually."""
 
 
 class Sections(NamedTuple):
@@ -57,12 +55,12 @@ class Sections(NamedTuple):
 
 
 class BlobWriter:
-    """The growing blob.
+    """A growable buffer for the blob.
 
     Parameters
     ----------
     capacity_words : int
-        To begin with; memory is only taken for what is written.
+        Initial capacity; untouched pages cost no memory.
     """
 
     def __init__(self, capacity_words: int) -> None:
@@ -71,7 +69,7 @@ class BlobWriter:
         self.has_fronts = False
 
     def take(self, count: int) -> int:
-        """Make room for more words; return the first."""
+        """Allocate `count` words and return their offset."""
         first = self.size
         self.size += count
         if self.size > len(self._words):
@@ -81,9 +79,9 @@ class BlobWriter:
         return first
 
     def place(self, words: I8, is_front: Bools) -> I8:
-        """Make room for sections of so many words; return the first of each.
+        """Allocate sections of the given sizes and return their offsets.
 
-        Those with a front begin a line of memory, and so does whatever follows them.
+        A section with a prefilter, and the one after it, start on a cache line.
         """
         if not is_front.any():
             start: I8 = np.cumsum(words) - words + self.take(int(words.sum()))
@@ -108,7 +106,7 @@ class BlobWriter:
 
 
 def _aligned_words(count: int) -> I4:
-    """Return room for words that begins a line of memory."""
+    """Allocate `count` words aligned to a cache line."""
     room = np.empty(count + form.LINE_WORDS, np.int32)
     first = -(room.ctypes.data // room.itemsize) % form.LINE_WORDS
     return room[first : first + count]
@@ -127,7 +125,7 @@ def pack_entries(
     entries : Entries
     predicates : Predicates
     is_chained : bool
-        Sections of one key follow each other and are told so.
+        Link consecutive sections of the same key with `HEAD_MORE`.
     blob : BlobWriter
     """
     order, new_group = _sorted_groups(entries)
@@ -219,7 +217,7 @@ def _sort_large_groups(entries: Entries, order: I8, group_begin: I8, group_size:
 
 
 def partition_clusters(clusters: Sections, slot_probability: F8, partition_cost: F8) -> tuple[I4, F8]:
-    """Deal clusters of slots to partitions of about equal expected cost.
+    """Assign the slots' clusters to partitions of about equal expected cost.
 
     Parameters
     ----------
@@ -239,10 +237,10 @@ def partition_clusters(clusters: Sections, slot_probability: F8, partition_cost:
 
 
 def balance_partitions(expected: F8, partition_cost: F8) -> tuple[I4, F8]:
-    """Deal clusters that cost so much to partitions; else as `partition_clusters`.
+    """Assign clusters with the `expected` costs to partitions; see `partition_clusters`.
 
-    Heavy clusters go one by one to the lightest partition (longest processing time first), the many light
-    ones in turn, by falling cost.
+    Heavy clusters go to the lightest partition (longest processing time first); light ones round robin, by
+    decreasing cost.
     """
     partition_count = len(partition_cost)
     order = np.argsort(-expected, kind="stable")

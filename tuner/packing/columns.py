@@ -1,8 +1,8 @@
-"""Uniform columns: intervals of one attribute that stand side by side in a section (`shm.index.blob`).
+"""Plans and writes uniform columns: a section's intervals on one attribute, stored contiguously.
 
-Residuals of a clause are in the order of their attributes, so that the clauses of one section often have the
-same attribute in a column. The longest run of such columns, from the first interval on, becomes uniform where
-that takes no more words; intervals of mixed attributes follow.
+Residuals are ordered by attribute, so a section's clauses often share the attribute of a column. The longest
+leading run of such columns becomes uniform if that takes no more space; mixed intervals follow. See
+`shm.index.blob` for the format.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from pubsub_cluster.tuner.model.predicates import INTERVAL_COLUMN, Predicates
 
 UNIFORM_MAX = form.UNIFORM_MASK
 ONE_SIDED_MIN = 3
-"""Sections with so many entries keep a bound that all share once."""
+"""From this many entries, a bound shared by all of them is stored once."""
 
 SORTED_MIN = 64
-"""Sections with so many entries are in the order of their first uniform column."""
+"""From this many entries, a section is sorted by its first uniform column."""
 
 
 class SectionEntries(NamedTuple):
-    """How the entries of all sections lie: section s has ``order[begin[s]:begin[s] + size[s]]``."""
+    """The entries of each section: section s has ``order[begin[s]:begin[s] + size[s]]``."""
 
     order: I8
     begin: I8
@@ -200,7 +200,7 @@ def write_uniform(
 def narrow_sections(
     shares: SectionEntries, residual: I4, first: I8, intervals: I8, predicates: Predicates
 ) -> Bools:
-    """Say of which sections all interval literals fit into halves of words."""
+    """Return which sections have only intervals that fit in 16 bits."""
     is_narrow = (predicates.label_count <= form.HALF_MAX) & (
         np.arange(len(predicates.label_count)) <= form.HALF_MAX >> 1
     )

@@ -1,7 +1,6 @@
-"""From assigned clauses to the columns of a layout: the tables' areas, the slots' clusters, one blob.
+"""Packs placed clauses into a layout's table areas, slot clusters and blob.
 
-Tables are packed one after the other, so that no more than one table's clauses are in the builder's hands at
-a time.
+Tables are packed one at a time, so only one table's clauses are in memory.
 """
 
 from __future__ import annotations
@@ -134,7 +133,7 @@ class TablePacker:
     Parameters
     ----------
     predicates, ways, lookup, cells, order
-        What is known of predicates.
+        Per-predicate data.
     partition_count : int
     blob : BlobWriter
     row_once : bool[R]
@@ -288,7 +287,7 @@ def slot_entries(
     programs: list[tuple[list[int], int]],
     row_once: Bools,
 ) -> Entries:
-    """Return the entries of clauses that hang off slots, and of programs.
+    """Return the entries of clauses placed in slots, and of programs.
 
     Parameters
     ----------

@@ -1,9 +1,7 @@
-"""Dealing: which table every clause goes to.
+"""Places every clause in its most selective table or slot.
 
-Every clause goes to the table that promises the least candidates (the papers' nu: the product of the
-probabilities of its looked-up literals), or stays with its slot where no table promises less. Clauses are
-dealt in blocks that stay in the cache: a matrix of ways (part codes) by clauses holds the cost of each, so
-that a table is a product of rows.
+Selectivity is the papers' nu: the product of the probabilities of the looked-up literals. Clauses are
+processed in cache-sized blocks, as a matrix of key parts by clauses, so a table's nu is a product of rows.
 """
 
 from __future__ import annotations
@@ -23,14 +21,14 @@ from pubsub_cluster.tuner.model.tables import NO_LOOKUP, Lookup
 MATRIX_ITEMS_MAX = 1 << 20
 BLOCK_CLAUSES_MIN, BLOCK_CLAUSES_MAX = 1 << 12, 1 << 16
 SLOT, NEVER = -1, -2
-"""Instead of a table: the clause hangs off its slot; it cannot hold."""
+"""Special placements: the clause stays in its slot, or it is unsatisfiable."""
 
 TABLES_MAX = 1 << 15
-"""Numbers of fewer tables have two bytes."""
+"""Below this count, table numbers fit in int16."""
 
 
 class LiteralCosts(NamedTuple):
-    """What a literal's ways cost; all arrays but `tables` are by literal, ``2 * predicate + negated``.
+    """Lookup costs; all arrays except `tables` are indexed by literal, ``2 * predicate + negated``.
 
     Attributes
     ----------
@@ -59,14 +57,14 @@ class LiteralCosts(NamedTuple):
 def literal_costs(
     codes: list[list[int]], predicates: Predicates, lookup: Lookup, ways: AccessPaths
 ) -> LiteralCosts:
-    """Work out what `place_clauses` looks up of literals.
+    """Precompute the per-literal costs for `place_clauses`.
 
     Parameters
     ----------
     codes : list of list of int
         Part codes of each table.
     predicates, lookup, ways
-        What is known of predicates.
+        Per-predicate data.
     """
     wanted = sorted({code for mine in codes for code in mine})
     number = {code: row for row, code in enumerate(wanted)}
@@ -131,7 +129,7 @@ def assign_block(clauses: Clauses, prices: LiteralCosts, matrix: F4 | None = Non
         Literals numbered by the layout.
     prices : LiteralCosts
     matrix : float32[], optional
-        Room for ``prices.row_count * clauses`` items, to be overwritten.
+        Scratch buffer of ``prices.row_count * clauses`` items.
     """
     count, literal = len(clauses.start) - 1, clauses.literal
     table, best = np.full(count, SLOT, np.int32), np.full(count, NO_LOOKUP, np.float32)
@@ -171,7 +169,7 @@ def assign_block(clauses: Clauses, prices: LiteralCosts, matrix: F4 | None = Non
 
 
 def _lay_out(clauses: Clauses, prices: LiteralCosts, scratch: F4) -> tuple[F4, F4 | None]:
-    """Return cost and keys of every way of every clause; of several literals the cheapest, first."""
+    """Return the cost and key count of each key part of each clause, using its cheapest literal."""
     count = len(clauses.start) - 1
     scratch[:] = NO_LOOKUP
     members = None if prices.members is None else np.ones(len(scratch), np.float32)
@@ -197,7 +195,7 @@ def _lay_out(clauses: Clauses, prices: LiteralCosts, scratch: F4) -> tuple[F4, F
 
 
 def clauses_by_table(table_of: npt.NDArray[Any], table_count: int) -> list[I4]:
-    """Return the clauses of `SLOT` and of each table, the first table's last, each to be let go of alone."""
+    """Return the clauses of `SLOT`, then of each table in reverse, as separately freeable arrays."""
     blocks = [slice(first, first + BLOCK_CLAUSES_MAX) for first in range(0, len(table_of), BLOCK_CLAUSES_MAX)]
     counts = np.zeros((len(blocks), table_count + 2), np.int64)
     for number, block in enumerate(blocks):

@@ -1,7 +1,7 @@
-"""Fronts: which attributes tell best what entries of a section may hold (`shm.index.blob` has the form).
+"""Plans and writes block prefilters ("fronts" in `shm.index.blob`).
 
-Entries of a section have equally many intervals, but of any attributes. They are brought into an order in
-which neighbours have attributes in common; then every eight of them choose those three that let fewest pass.
+A section's entries have the same number of intervals, on any attributes. They are sorted so that neighbours
+share attributes, and each block of eight gets a prefilter on its three most selective attributes.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.packing.columns import SectionEntries
 
 INTERVALS_MIN = 8
-"""Mixed intervals of an entry from which on a front is worth its words."""
+"""Minimum mixed intervals per entry for a prefilter to be worth its space."""
 
 COVERAGE_DIVISOR = 16
-"""Entries, of a table or of the slots, of which one at least should be in a section with a front."""
+"""Prefilters are used only if they cover at least one in this many entries of a table or of the slots."""
 
 COUNTS_MAX = 1 << 22
 """Numbers of groups and attributes that are counted at a time."""
 
 FIRST_BYTE, LAST_BYTE = form.FRONT_HALF, form.FRONT_HALF - 1
-"""What every label passes."""
+"""Bounds that every label passes."""
 
 
 class Prefilter(NamedTuple):
-    """The fronts of sections with equally many intervals.
+    """The prefilters of sections with the same number of intervals.
 
     Attributes
     ----------
@@ -47,7 +47,7 @@ class Prefilter(NamedTuple):
 
 
 class _Ranges(NamedTuple):
-    """Intervals of some entries, [entries, intervals]; `passes` is the chance, 1 for those of no use."""
+    """Intervals as [entries, intervals] arrays; `passes` is the pass probability, 1 if unusable."""
 
     attribute: I8
     lo: I8
@@ -56,9 +56,10 @@ class _Ranges(NamedTuple):
 
 
 def choose_prefilters(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8) -> Bools:
-    """Say which sections get a front: of those of one key only the first ones, so that lines can be counted.
+    """Return which sections get a prefilter.
 
-    A few are not worth what every event does for them.
+    Only the leading sections of a key qualify, which keeps cache line offsets predictable. If few entries
+    qualify, none do, because prefilters add work to every event.
 
     Parameters
     ----------
@@ -86,7 +87,7 @@ def choose_prefilters(able: Bools, intervals: I8, uniform: I8, size: I8, key: I8
 def plan_prefilters(
     section: I8, shares: SectionEntries, entries: Entries, intervals: I8, predicates: Predicates
 ) -> list[Prefilter]:
-    """Order the entries of sections with a front, in place, and choose the attributes of their blocks."""
+    """Sort the entries of prefiltered sections in place and choose each block's attributes."""
     found = []
     for width in distinct_of(intervals[section]).tolist() if len(section) else ():
         mine = section[intervals[section] == width]
@@ -109,7 +110,7 @@ def _ranges(entry: I8, entries: Entries, width: int, predicates: Predicates) -> 
     passes = (hi - lo + 1) / predicates.label_count[attribute]
     passes = np.where((literal & 1) == 0, np.clip(passes, 0.0, 1.0), 1.0)
     if entries.cells:
-        # The event has a label near them, or they would not have been found.
+        # Intervals that were looked up by cell are likely to hold, so they filter little.
         passes[:, max(width - entries.cells, 0) :] = 1.0
     return _Ranges(attribute, lo, hi, passes)
 
@@ -158,7 +159,7 @@ def _sort(section: I8, shares: SectionEntries, entries: Entries, width: int, pre
 def write_prefilters(
     out: I4, at: I8, fronts: list[Prefilter], shares: SectionEntries, entries: Entries, predicates: Predicates
 ) -> None:
-    """Write fronts, rows and targets of their sections from words `at` on."""
+    """Write the prefilters, rows and targets of their sections, starting at offsets `at`."""
     shift = form.code_shifts(predicates.label_count).astype(np.int64)
     halves = out.view(np.uint16)
     for section, width, chosen in fronts:

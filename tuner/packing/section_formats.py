@@ -1,7 +1,7 @@
-"""Forms: which columns a section has and how they are written (`shm.index.blob`).
+"""Chooses and writes the column format of each section (see `shm.index.blob`).
 
-Sorted by their residuals, entries of large sections have equal first literals in runs, which are kept as such
-where that saves words; intervals of one attribute are kept as uniform columns (`tuner.packing.columns`).
+Repeated first literals in large sections are run-length encoded when that saves space. Intervals on a single
+attribute become uniform columns (`tuner.packing.columns`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ RUN_BESIDE_RANGES = 8
 
 
 class SectionFormats(NamedTuple):
-    """The form of every section: `counts` are flag, uniform, interval and test columns, as in the head."""
+    """The format of every section; `counts` holds its flag, uniform, interval and test column counts."""
 
     counts: tuple[I8, I8, I8, I8]
     size: I8
@@ -55,7 +55,7 @@ class SectionFormats(NamedTuple):
         return found
 
     def head(self, size: I8) -> I8:
-        """Return the heads, without what is known of entries."""
+        """Return the header words, without the bits that depend on the entries."""
         flags, uniforms, intervals, tests = self.counts
         head = flags << form.FLAG_SHIFT | uniforms << form.UNIFORM_SHIFT
         head |= intervals << form.INTERVAL_SHIFT | tests << form.TEST_SHIFT
@@ -65,7 +65,7 @@ class SectionFormats(NamedTuple):
         return head | np.where(self.run_count > 0, form.HEAD_RUNS, 0)
 
     def words(self, before: int) -> I8:
-        """Return the words of runs and columns, or of front and rows, behind so many words of a section."""
+        """Return the size of the runs and columns, or prefilter and rows, after `before` header words."""
         flags, _, intervals, tests = self.counts
         runs = np.where(self.run_count > 0, 1 + 2 * self.run_count - self.size, 0)
         one = np.where(self.is_narrow, (3 * self.size + 1) // 2, 3 * self.size)
@@ -75,7 +75,7 @@ class SectionFormats(NamedTuple):
 
 
 def plan_formats(entries: Entries, shares: SectionEntries, predicates: Predicates, key: I8) -> SectionFormats:
-    """Decide on the form of every section; `key` is that of each."""
+    """Choose the format of every section; `key` holds their keys."""
     shape = entries.shape[shares.order[shares.begin]]
     flags, intervals, tests = shape_counts(shape)
     first_literal, run_count = _runs(entries, shares, (flags, intervals, tests), predicates)

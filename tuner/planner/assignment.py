@@ -48,7 +48,7 @@ TIE = 1e-6
 
 
 class ClauseSample(NamedTuple):
-    """A sample of clauses laid out against all ways that are considered.
+    """A weighted sample of clauses, with their costs for every candidate key part.
 
     Attributes
     ----------
@@ -96,17 +96,17 @@ def sample_clauses(
     literal_count_max: int = SAMPLE_LITERALS,
     seed: int = 0,
 ) -> ClauseSample:
-    """Sample clauses; all of them when they are few.
+    """Sample clauses, or take all if there are few.
 
-    Half of the sample is drawn evenly, half in proportion to what clauses cost in their slots: few dear
-    clauses may make most of the cost, and a table for them must not hang on who was drawn.
+    Half are drawn uniformly and half in proportion to their slot cost, since a few expensive clauses may
+    dominate the total and must not be missed by chance.
 
     Parameters
     ----------
     wanted : sequence of int, optional
         Ways to lay out; by default the most frequent ones that occur.
     clause_count_max, literal_count_max : int
-        Of the sample, about.
+        Approximate size limits of the sample.
     """
     count = problem.clause_count
     clause_count_max = min(clause_count_max, literal_count_max * count // max(len(problem.literal), 1) + 1)
@@ -177,7 +177,7 @@ def _distinct(
 
 
 def model_table(sampled: ClauseSample, schema: TableSchema, fit: Fit, constants: CostConstants) -> TableModel:
-    """Work out what a table costs apart from its clauses, and how its clauses share clusters."""
+    """Compute what a table costs apart from its clauses, and how its clauses share clusters."""
     problem = sampled.problem
     attributes = list(schema.attributes)
     present = np.maximum(problem.present[attributes], 1e-9)

@@ -1,8 +1,7 @@
-"""What an entry of a section costs, by the form that its section is likely to have (`shm.index.blob`).
+"""Estimates the cost of checking an entry from its section's likely format (`shm.index.blob`).
 
-Sections hold clauses of one shape. Where their ranges are of the same attributes, these stand in uniform
-columns: every section bears a price per column, every entry a small one. Else intervals are mixed, and an
-entry's are evaluated until one fails: `checking` of RR-4089, section 3.1.1.
+Ranges on the same attributes form uniform columns, with a fixed cost per column and a small cost per entry.
+Mixed intervals are evaluated until one fails: `checking` in RR-4089, section 3.1.1.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ SORTED_MIN = 64
 
 ALIKE_LEAST = 1e-9
 MARKS_LISTED = 8
-"""Survivors of uniform columns are listed by going through so many marks at a time, where any is left."""
+"""Number of result bytes scanned at a time when listing the survivors of uniform columns."""
 
 UNIFORM_LEAST = 1e-3
-"""Chances of a uniform section below this are nothing."""
+"""Probabilities of a uniform section below this are treated as zero."""
 
 
 class Residuals(NamedTuple):
-    """What is left of some clauses to be checked: literals, flags of them, and as in `Block`."""
+    """The residual literal and flag counts of clauses; other fields as in `Block`."""
 
     left: F8
     flags: F8
@@ -36,13 +35,13 @@ class Residuals(NamedTuple):
     unlike: F8
 
     def of(self, column: I8, gone: Any) -> Residuals:
-        """Return those of some clauses, with so many flags less to be checked."""
+        """Select clauses and subtract the `gone` flags that their access path implies."""
         left, flags, *rest = (part[column] for part in self)
         return Residuals(left - gone, flags - gone, *rest)
 
 
 def shape_of(count: I8, literal: I4, is_flag: Bools, words: U1) -> I8:
-    """Number the shapes of clauses with `count` literals each, which take so many words (`cost.Ways`)."""
+    """Assign shape ids to clauses with `count` literals each; `words` as in `cost.AccessCosts`."""
     predicate = literal >> 1
     column = np.repeat(np.arange(len(count)), count)
     flags: I8 = np.bincount(column, is_flag[predicate], len(count)).astype(np.int64)
@@ -52,7 +51,7 @@ def shape_of(count: I8, literal: I4, is_flag: Bools, words: U1) -> I8:
 
 
 def unlike_of(count: I8, literal: I4, is_flag: Bools, shape: I8, attribute: I4) -> F8:
-    """Return minus the logarithm of the share of fellows of like shape with ranges of like attributes.
+    """Return -log of the fraction of same-shape clauses whose ranges are on the same attributes.
 
     Parameters
     ----------

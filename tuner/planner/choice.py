@@ -1,7 +1,7 @@
-"""The choice of a layout's tables, from what the builder knows: one call between it and the greedy.
+"""Adapts the builder's input to the greedy algorithm.
 
-A sample of the clauses is gathered from the catalogue; the rest is never looked at. Without a sample of
-events all constants of an attribute are equally likely and attributes are independent.
+Only a sample of the clauses is read. Without sampled events, an attribute's constants are assumed equally
+likely and attributes independent.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pubsub_cluster.tuner.statistics.selectivity import LabelStatistics
 
 SAMPLE_SEED = 4_089
 FIRST_SAMPLE_CLAUSES = 1 << 18
-"""Drawn evenly from the catalogue; of these the greedy's sample is drawn by cost."""
+"""Size of the uniform sample from which the cost-weighted sample is drawn."""
 
 
 def choose_tables(

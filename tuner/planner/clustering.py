@@ -1,15 +1,12 @@
-"""A clustering instance as columns: which cluster every subscription lies in, kept up as they come and go.
+"""Tracks the cluster of every subscription for the dynamic algorithm (RR-4089, section 3.1).
 
-RR-4089, section 3.1: an *access predicate* is a conjunction of equalities on distinct attributes, a *cluster*
-holds subscriptions of one size that contain its access predicate, a *table* holds the clusters whose access
-predicates have its schema. What may stand in an access predicate is called an *atom* here: an equality, or
-the cell that a range lies in (`tuner.model.configuration`), which the range implies. An atom's *way* is
-``2 * attribute + by_cell``; a schema is a set of ways. Tables of one way by label are the slots: they cost
-nothing more, exist always and are never removed, and neither is the empty schema, where subscriptions without
-atoms are always checked.
+An *access predicate* is a conjunction of *atoms* on distinct attributes: equalities, or the cells that
+contain ranges. A *cluster* holds subscriptions of one size that share an access predicate. A *table* holds
+the clusters of one *schema*, a set of ways (``2 * attribute + by_cell``). Single-attribute tables by label
+are the slots. They are free and permanent, as is the empty schema for subscriptions without atoms.
 
-Subscriptions, clusters, schemas and *patterns* (sets of ways that a subscription has) are numbers into
-columns: millions of subscriptions are a few arrays. Numbers of removed subscriptions are given again.
+Subscriptions, clusters, schemas and *patterns* (a subscription's set of ways) are indices into arrays, so
+there is no object per subscription. Indices of removed subscriptions are reused.
 """
 
 from __future__ import annotations
@@ -29,7 +26,7 @@ ATOMS_MAX = 12
 NO_ATOM = -1
 FREE = -1
 BETTER = 1.0 - 1e-9
-"""A place is better when its probability is below this share: products of the same factors may differ."""
+"""A placement must beat this ratio to count as better, since equal products may round differently."""
 
 NU_LEAST = 1e-12
 
@@ -38,7 +35,7 @@ _PAD = np.iinfo(np.int64).max
 
 
 class Placements(NamedTuple):
-    """Where some subscriptions would lie.
+    """Candidate placements of subscriptions.
 
     Attributes
     ----------
@@ -54,12 +51,12 @@ class Placements(NamedTuple):
     nu: F8
 
     def pick(self, rows: I8) -> Placements:
-        """Return some of them."""
+        """Return the selected rows."""
         return Placements(self.schema[rows], self.columns[rows], self.nu[rows])
 
 
 class Clustering:
-    """All subscriptions in clusters, and the tables that there are.
+    """The current tables and the assignment of subscriptions to clusters.
 
     Parameters
     ----------
@@ -108,12 +105,12 @@ class Clustering:
         self.set_statistics(atom_way, atom_nu, present)
 
     def set_statistics(self, atom_way: I4, atom_nu: F8, present: F8) -> None:
-        """Replace what is known of events, and add atoms behind those there are; nobody moves."""
+        """Replace the statistics and append any new atoms, without moving subscriptions."""
         self.add_atoms(atom_way, atom_nu, present)
         self.cluster_nu = np.prod(self.atom_nu[self.cluster_atom], axis=1)
 
     def add_atoms(self, atom_way: I4, atom_nu: F8, present: F8) -> None:
-        """Add atoms behind those there are, of which the same is known as before."""
+        """Append atoms; the statistics of existing ones must be unchanged."""
         self.atom_way = np.append(atom_way, -1).astype(np.int32)  # NO_ATOM picks the last
         self.atom_nu = np.append(np.maximum(atom_nu, NU_LEAST), 1.0)
         self.present = np.append(present, 1.0)
@@ -150,17 +147,17 @@ class Clustering:
         return int(self.schemas(np.array([ways], np.int32).reshape(1, -1))[0])
 
     def is_slot(self, schema: int) -> bool:
-        """Say whether a schema is a slot's, or the empty one."""
+        """Return whether a schema is a slot's, or the empty one."""
         ways = self.ways(schema)
         return len(ways) == 0 or (len(ways) == 1 and ways[0] % 2 == 0)
 
     def add_table(self, schema: int) -> None:
-        """Make a table; nobody moves."""
+        """Add an empty table."""
         assert not self.is_slot(schema)
         self._columns[schema] = self._columns_in(schema, self.pattern_way)
 
     def drop_table(self, schema: int) -> I8:
-        """Forget a table; return its subscriptions, who have to be moved before anything else."""
+        """Remove a table and return its subscriptions, which the caller must move next."""
         del self._columns[schema]
         return self.members(self.cluster_schema == schema)
 
@@ -233,7 +230,7 @@ class Clustering:
         return numbers
 
     def remove(self, numbers: I8) -> None:
-        """Take subscriptions out (different ones, all of them there)."""
+        """Remove subscriptions, which must be distinct and present."""
         self._leave(numbers)
         self.cluster[numbers] = FREE
         self._free.append(np.asarray(numbers, np.int64))

@@ -1,12 +1,11 @@
-"""The cost model of RR-4089, section 3.1, and each clause's best place under a configuration.
+"""The cost model of RR-4089, section 3.1.
 
-A clause is looked at when its access holds, with probability nu. Then it costs its share of going to the
-cluster, its entry, and the residuals that are evaluated until one fails: `checking` of section 3.1.1. Its
-best place (section 3.2.1) is the table, or slot, with the least nu * checking.
+A clause is checked with probability nu. A check costs the clause's share of reaching the cluster, its entry,
+and its residuals up to the first failure (`checking`, section 3.1.1). Its best placement minimises nu *
+checking (section 3.2.1).
 
-A *way* is an attribute taken by label (2 * attribute) or by cell (2 * attribute + 1). Clauses are treated in
-blocks: a matrix of ways by clauses holds nu of each, 0 where a clause has no such way, so that a table is a
-product of rows. Only rows that the configuration uses are there.
+Clauses are processed in blocks, as a matrix of nu by way (key part) and clause, with 0 where a clause lacks
+the way. A table's nu is a product of rows.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ INLINE_MIN, INLINE_WORDS = 256, 3
 
 
 class AccessCosts(NamedTuple):
-    """Nu and kind of every predicate's ways in.
+    """The probability and cost of reaching each predicate by label, cell or slot.
 
     Attributes
     ----------
@@ -61,7 +60,7 @@ class AccessCosts(NamedTuple):
 
 
 class Block(NamedTuple):
-    """Some clauses against some ways.
+    """A block of clauses with their nu for each way and their checking costs.
 
     Attributes
     ----------
@@ -78,7 +77,7 @@ class Block(NamedTuple):
     word_count : float64[n]
         Words of a cluster that all its literals would take.
     tests_max : float64[n]
-        Residuals evaluated beyond the first, were there endlessly many that pass like the clause's own.
+        Expected residuals evaluated after the first, for an infinitely long clause with this pass rate.
     passing : float64[n]
         Mean probability that a range holds.
     unlike : float64[n]
@@ -120,12 +119,12 @@ class Fit(NamedTuple):
 
 
 class TableModel(NamedTuple):
-    """What is known of a table before clauses are placed.
+    """A table's cost parameters, estimated before clauses are placed.
 
     Attributes
     ----------
     joint : float
-        What nu of a clause is to be multiplied with, against the product of its parts.
+        Correction factor on nu for attributes that are not independent.
     overhead_ns : float
         Per event, whatever the table holds: K_r + mu * probes * (C_h + K_h * |A|).
     key_count : float
@@ -149,7 +148,7 @@ def schema_rows(schema: TableSchema) -> list[int]:
 
 
 def find_access_costs(problem: Problem, cells: Cells) -> AccessCosts:
-    """Return the ways of every predicate."""
+    """Compute the access costs of every predicate."""
     probability = np.maximum(problem.predicate_probability, NU_LEAST)
     attribute = problem.predicate_attribute
     spread = problem.predicate_member_count
@@ -169,7 +168,7 @@ def find_access_costs(problem: Problem, cells: Cells) -> AccessCosts:
 
 
 def _residual_words(problem: Problem) -> U1:
-    """Return the words of each predicate in a cluster; intervals of busy attributes stand there in full."""
+    """Return each predicate's size in words as a residual; inlined intervals take more."""
     attribute = problem.predicate_attribute
     is_interval = problem.predicate_is_range & ~problem.predicate_is_point & (attribute >= 0)
     times = np.bincount(attribute[is_interval], minlength=problem.attribute_count + 1)
@@ -199,10 +198,10 @@ def shape_count(problem: Problem, ways: AccessCosts, weight: F8, clause: I8) -> 
 
 
 def slot_reach(problem: Problem, weight: F8, clause: I8, shapes: float = 1.0) -> F8:
-    """Return per predicate the share of a cluster that a clause in its slot bears.
+    """Return, per predicate, the fraction of a cluster's fixed cost borne by one clause in its slot.
 
-    A clause's fellows in a slot are those of the sample, by their weights. Where these are too few to tell,
-    the mean of all predicates of the attribute is taken. They fall into `shapes` clusters.
+    Slot sizes come from the weighted sample, or from the attribute's mean if the sample is too small. Each
+    slot splits into `shapes` clusters.
     """
     count = np.diff(problem.clause_start)[clause]
     literal = problem.literal[expand_slices(problem.clause_start[clause], count)]
@@ -346,8 +345,10 @@ def table_cost(block: Block, fit: Fit, label_count: int, model: TableModel, cons
 
 
 def checking_of(block: Block, column: I8, label_count: int, load: float, constants: CostConstants) -> F8:
-    """Return what an entry costs in a table with so many entries per section, its share of the way there
-    included; `label_count` of its literals are looked up by label."""
+    """Return the cost of an entry at `load` entries per section, including its share of the fixed cost.
+
+    `label_count` of its literals are looked up by label.
+    """
     load = max(load, NU_LEAST)
     whole = Residuals(block.literal_count, block.flag_count, block.tests_max, block.passing, block.unlike)
     return checking(whole.of(column, label_count), load, -float(np.expm1(-load)) / load, constants)

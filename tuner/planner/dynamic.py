@@ -1,20 +1,19 @@
-"""The dynamic algorithm of RR-4089, section 4: tables come and go with subscriptions and events.
+"""The dynamic algorithm of RR-4089, section 4: adapts tables as subscriptions and events change.
 
-Metrics, as the report approximates them: the benefit margin BM(c) = nu(p_c) * |c|, the benefit B(H) = |H|,
-the reparation power RP(H, C') = |Dmove(H, C')|. Three situations call for something:
+The report's approximate metrics are the benefit margin BM(c) = nu(p_c) * |c|, the benefit B(H) = |H| and the
+reparation power RP(H, C') = |Dmove(H, C')|. Three situations trigger action:
 
- 1. BM(c) reaches BMmax: its subscriptions go to the existing tables of their greatest benefit; clusters that
-    receive some and are then in situation 1 follow. What stays too high is to be repaired.
- 2. B(H) falls below Bmin: the table is removed, its subscriptions go to the best of the others.
- 3. A table that is not there has a reparation power of RPmin for the clusters to be repaired: it is created,
-    and takes over what is better off in it.
+1. BM(c) reaches BMmax: the cluster's subscriptions move to their best existing tables, cascading to receiving
+   clusters. Clusters still above the threshold are marked for repair.
+2. B(H) falls below Bmin: the table is removed and its subscriptions move to the best remaining ones.
+3. A candidate table reaches RPmin for the marked clusters: it is created and takes the subscriptions that
+   benefit.
 
-Where the report leaves a choice: of several tables in situation 3 the one that saves most is created, and
-only if somebody moves to it; a move needs a strictly lower nu, so that equal tables exchange nobody; slots
-are never removed. Redistribution ends because everybody moves straight to the best place: a cluster is gone
-through once per set of tables and statistics, and a second time nobody would move.
+Where the report is silent, the candidate that saves most is created, and only if a subscription moves to it;
+a move needs a strictly lower nu; and slots are never removed. Redistribution terminates because each
+subscription moves directly to its best place, so a cluster is visited once per set of tables and statistics.
 
-Pure: it decides what is to move, in columns, and says why; layouts are built elsewhere.
+This module only makes and explains decisions; it builds no layouts.
 """
 
 from __future__ import annotations
@@ -34,10 +33,10 @@ from pubsub_cluster.tuner.planner.thresholds import EXCESS_SHARE, KEEP_SHARE, Ta
 
 CREATED, REMOVED, REDISTRIBUTED = "table created", "table removed", "redistributed"
 SAMPLE_PER_TABLE = 1_024
-"""Subscriptions of a table that are asked what they would lose without it."""
+"""Subscriptions sampled per table to estimate the loss from removing it."""
 
 CHANGE_SHARE = 8
-"""They are asked again when one in so many has come or gone."""
+"""That estimate is refreshed once one in this many subscriptions has changed."""
 
 _NONE = np.zeros(0, np.int32)
 
@@ -68,7 +67,7 @@ class Decision:
     entered: I4 = field(repr=False)
 
     def to_dict(self) -> dict[str, Any]:
-        """Return what a log keeps."""
+        """Return the decision as a JSON-compatible record."""
         return {
             "kind": self.kind,
             "ways": list(self.ways),
@@ -80,14 +79,14 @@ class Decision:
 
 
 class DynamicClustering:
-    """Subscriptions in clusters, and the maintenance of these.
+    """Maintains a `Clustering` with the dynamic algorithm.
 
     Parameters
     ----------
     clustering : Clustering
         May hold subscriptions and tables already.
     constants : CostConstants
-        Of this machine, for the thresholds that nobody has set.
+        Used to derive the thresholds that are not set.
     thresholds : Thresholds
 
     Attributes
@@ -114,7 +113,7 @@ class DynamicClustering:
 
     @property
     def thresholds(self) -> Thresholds:
-        """What was set; may be replaced at any time, and holds from the next `maintain` on."""
+        """The configured thresholds; changes apply from the next `maintain`."""
         return self._thresholds
 
     @thresholds.setter
@@ -135,14 +134,14 @@ class DynamicClustering:
     def set_statistics(
         self, atom_way: I4, atom_nu: F8, present: F8, constants: CostConstants | None = None
     ) -> None:
-        """Take new statistics of events, and atoms behind those there were; nobody moves before `maintain`.
+        """Replace the statistics and append any new atoms; subscriptions move only in `maintain`.
 
         Parameters
         ----------
         atom_way, atom_nu, present
             As of `Clustering`; at least as many as before.
         constants : CostConstants, optional
-            Measured anew.
+            New measurements.
         """
         self.clustering.set_statistics(atom_way, atom_nu, present)
         if constants is not None:
@@ -153,7 +152,7 @@ class DynamicClustering:
         self._lost.clear()
 
     def add_atoms(self, atom_way: I4, atom_nu: F8, present: F8) -> None:
-        """Take atoms behind those there were, whose statistics stay; as `set_statistics`."""
+        """Append atoms, keeping the statistics of existing ones; parameters as for `set_statistics`."""
         self.clustering.add_atoms(atom_way, atom_nu, present)
         if self._reparation.is_outgrown():
             self._reparation.clear()
@@ -208,7 +207,7 @@ class DynamicClustering:
         return self._candidate.copy()
 
     def _redistribute(self, excess: Bools) -> list[Decision]:
-        """Move everybody in these clusters to the best place, and so on with those that receive too many."""
+        """Move these clusters' subscriptions to their best places, cascading to overfull receivers."""
         clustering = self.clustering
         all_moved = []
         first_margin = float(self.margin()[excess].sum()) if excess.any() else 0.0
@@ -247,7 +246,7 @@ class DynamicClustering:
         return numbers, left, np.unique(clustering.cluster[numbers])
 
     def _count(self, numbers: I8, sign: int) -> None:
-        """Count who comes and goes; add to reparation powers what lies in clusters to be repaired."""
+        """Count added or removed subscriptions and update the reparation powers."""
         self._grow_columns()
         clustering = self.clustering
         schema = clustering.cluster_schema[clustering.cluster[numbers]]
@@ -372,7 +371,7 @@ class DynamicClustering:
         better = np.flatnonzero(places.nu < clustering.nu_of(numbers) * BETTER)
         moved = self._move(numbers[better], places.pick(better))
         self._epoch += 1
-        self._settled[candidates[settled]] = self._epoch  # all who are better off in the new table are there
+        self._settled[candidates[settled]] = self._epoch  # already moved where beneficial
         self._lost.clear()
         self._update_candidates()
         return Decision(CREATED, clustering.ways(schema), figures, *moved)

@@ -1,4 +1,4 @@
-"""Frozen tables: the same schemas for every generation, whatever numbers attributes and labels have in it."""
+"""Translates frozen tables, given by attribute name, into a layout's numbering."""
 
 from __future__ import annotations
 
@@ -11,17 +11,15 @@ from pubsub_cluster.tuner.model.work import BuildInput
 
 
 def frozen_configuration(frozen: Iterable[FrozenTable], work: BuildInput) -> Configuration:
-    """Return the configuration of a layout whose tables were chosen for an earlier one.
+    """Return the configuration for tables that were chosen for an earlier layout.
 
-    Schemas and numbers of slices stay; where slices begin follows the labels, which every layout numbers
-    anew. A table rests while no subscription has one of its attributes, or while there are too few labels to
-    cut.
+    Schemas and slice counts are kept; slice boundaries are recomputed. A table is skipped while one of its
+    attributes is unused or has too few labels to slice.
 
     Parameters
     ----------
     frozen : iterable of FrozenTable
     work : BuildInput
-        What the layout is of.
     """
     layout = {name: number for number, name in enumerate(work.attribute_names)}
     first: list[tuple[int, ...]] = [()] * len(layout)

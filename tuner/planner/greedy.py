@@ -1,12 +1,13 @@
-"""The greedy choice of tables: RR-4089, section 3.2.3, over schemas by label and by cell.
+"""The greedy table selection of RR-4089, section 3.2.3, for keys by label and by cell.
 
-From the slots on, the table with the greatest benefit per space is added until none has a benefit or none
-fits the bound: a benefit for no space is infinite, ties go to the larger benefit. Three things are ours:
- - candidates are the whole of GA where it is small; else pairs, and extensions of tables already chosen;
-   sets whose clauses cost too little today to pay for a table are never evaluated;
- - values are lazy: a benefit only falls as tables are added, so the first of the queue is renewed and taken
-   when it is still the best (nearly the best, where GA is large);
- - tables that later ones have emptied of their use are taken out again, then more are looked for.
+Starting from the slots, it adds the table with the best benefit per byte until none helps or fits. A benefit
+that needs no space counts as infinite; ties go to the larger benefit. Extensions to the report:
+
+* If the candidate set GA is large, only pairs and extensions of chosen tables are tried, and only if their
+  clauses cost enough to pay for a table.
+* Evaluation is lazy. Benefits only fall as tables are added, so the head of the queue is re-evaluated and
+  taken if it is still the best (or nearly, if GA is large).
+* Tables made redundant by later ones are removed, and the search repeats.
 """
 
 from __future__ import annotations
@@ -45,8 +46,7 @@ NEARLY = 0.9
 """Where GA is large, a table is added when its value is at least this share of what any other may have."""
 
 LOOKS_MAX = 12
-"""Where GA is large, values renewed between two additions; then the best of them is added (a random sample
-of the candidates does nearly as well as all of them, and many are alike)."""
+"""If GA is large, the best of this many re-evaluations is added; many candidates are alike."""
 
 EVALUATIONS_MAX = 10_000
 """Tables that are valued where GA is large; the queue is in order, so its rest is worth little."""
@@ -125,7 +125,7 @@ class Search:
 
     @property
     def total_cost(self) -> float:
-        """Cost per event by D-04, nanoseconds, without what slots cost whatever is in them."""
+        """Nanoseconds per event (RR-4089, section 3.1), excluding the fixed cost of slots."""
         overhead = sum(table.model.overhead_ns for table in self.chosen)
         return float(self.cost @ self._weight) + overhead
 
@@ -157,7 +157,7 @@ class Search:
         return self.total_cost
 
     def evaluate(self, schema: TableSchema) -> tuple[TableValue, ChosenTable] | None:
-        """Work out what adding a table brings; None when no clause could be in it."""
+        """Evaluate adding a table; None if no clause fits it."""
         rows = self._sampled.rows(schema)
         if rows is None:
             return None
@@ -198,7 +198,7 @@ class Search:
         self._words[column] = table.fit.copies[better] * words
 
     def _size(self) -> float:
-        """Space by D-05, of what is in tables and slots now."""
+        """Return the modelled bytes of the current tables and slots (RR-4089, section 3.1)."""
         size = WORD_BYTES * float(self._words @ self._weight)
         for number, table in enumerate(self.chosen):
             mine = self._table[table.fit.column] == number
@@ -334,7 +334,7 @@ class Search:
         return True
 
     def _is_first(self, value: TableValue) -> bool:
-        """Say whether a value is as good as any that the queue may still hold."""
+        """Return whether a value is as good as any that the queue may still hold."""
         if value.benefit <= 0.0 or not self._queue:
             return value.benefit > 0.0
         per_space, benefit = -self._queue[0][0], -self._queue[0][1]

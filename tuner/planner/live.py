@@ -1,17 +1,12 @@
-"""Tables that are kept from one generation to the next: the dynamic algorithm on a catalogue.
+"""Carries the choice of tables from one generation to the next.
 
-The first generation's tables are the greedy's choice. From then on `tuner.planner.dynamic` follows the
-clauses that have come and gone since the last one, and the events; what it decides is told with the figures
-behind it. Equalities, by catalogue predicate, are its atoms, so it knows nothing of a layout's numbers.
+The greedy algorithm chooses the first tables. After that `tuner.planner.dynamic` tracks changes to clauses
+and statistics. Its atoms are catalogue predicates, so it is independent of any layout's numbering. The greedy
+algorithm runs again when most clauses are new or the event sample has grown substantially.
 
-The greedy chooses anew where change at the margin is no good description: when most clauses are new, or when
-the sample of events has become much better. Where ranges are looked up by cell (cells are cut in labels,
-which every layout numbers anew), and where the columns would take too much memory beside the catalogue,
-nothing is followed: its choice stays until a share of the clauses is new, or estimates have changed. A choice
-is known by names, so that it outlives an epoch, which numbers everything anew.
-
-Tables that an operator has frozen (`tuner.planner.frozen`) are used as they are; nothing is followed
-meanwhile.
+Tracking is off if tables use cells (which every layout redefines) or would need too much memory. The greedy
+choice then stays until enough clauses are new or the estimates drift. Tracking is also off while tables are
+frozen (`tuner.planner.frozen`). Choices are stored by attribute name so that they survive a new epoch.
 """
 
 from __future__ import annotations
@@ -40,24 +35,24 @@ from pubsub_cluster.tuner.planner.dynamic import REDISTRIBUTED, Decision, Dynami
 from pubsub_cluster.tuner.planner.frozen import frozen_configuration
 
 CLAUSES_MAX = 2_000_000
-"""They take about 50 bytes each in the tuner."""
+"""Maximum clauses tracked; each takes about 50 bytes in the tuner."""
 
 NEW_SHARE_MAX = 0.5
 STAYING_NEW_SHARE_MAX = 0.1
-"""Of clauses that have come since a choice that nothing is followed from."""
+"""Fraction of new clauses that triggers a new choice while tracking is off."""
 
 SAMPLE_GROWTH = 2.0
 ROUNDS_MAX = 8
-"""A new table's clusters may be in situation 1 themselves: as many rounds at most, the rest next time."""
+"""Maintenance rounds per build; a new table's clusters may themselves be in situation 1."""
 
 DRIFT_SIGMAS = 5.0
-"""Estimates from two samples that differ by fewer standard deviations do not make a table better or worse."""
+"""Estimates must differ by this many standard deviations to count as drift."""
 
 UNKNOWN = -1
 
 
 class _Atoms(NamedTuple):
-    """Catalogue predicates as atoms, which ones are, their ways and probabilities; and attributes in use."""
+    """Per catalogue predicate: whether it is an atom, its way and nu. Per attribute: use and presence."""
 
     is_atom: Bools
     way: I4
@@ -73,11 +68,11 @@ class Choice(NamedTuple):
     ----------
     tables : tuple of FrozenTable
     sampled : int
-        Events that were known.
+        Size of the event sample at the time.
     new_count : int
-        Clauses that have come since.
+        Clauses added since.
     is_followed : bool
-        The dynamic algorithm takes it from there.
+        Whether the dynamic algorithm tracks changes.
     """
 
     tables: tuple[FrozenTable, ...]
@@ -87,14 +82,14 @@ class Choice(NamedTuple):
 
 
 class LiveTables:
-    """The tables of one catalogue, from generation to generation.
+    """Chooses the tables for successive generations of one catalogue.
 
     Parameters
     ----------
     choice : Choice, optional
-        Of the epoch before: what to begin with.
+        The previous epoch's choice, to start from.
     came : int
-        Clauses that have come since that choice was last used.
+        Clauses added since that choice was last used.
 
     Attributes
     ----------
@@ -104,14 +99,14 @@ class LiveTables:
     decisions : list of Decision
         What `configure` decided at its last call.
     reason : str
-        Why it left the choice to the greedy, at its last call; empty where it did not.
+        Why the last `configure` ran the greedy algorithm; empty if it did not.
     choice : Choice or None
         The tables there are.
     """
 
     def __init__(self, choice: Choice | None = None, came: int = 0) -> None:
         self.choice = choice
-        self._came: int | None = came  # until it is told by numbers
+        self._came: int | None = came  # used until clause numbers are known
         self.thresholds = Thresholds()
         self.frozen: tuple[FrozenTable, ...] | None = None
         self.decisions: list[Decision] = []
@@ -123,7 +118,7 @@ class LiveTables:
         self._next = 0
 
     def after_epoch(self, clause_count: int) -> LiveTables:
-        """Return the tables of the same catalogue, numbered anew when it had so many clauses."""
+        """Return the state for a new epoch; `clause_count` is the count before compaction."""
         return LiveTables(self.choice, clause_count - self._next)
 
     def configure(
@@ -134,11 +129,10 @@ class LiveTables:
         Parameters
         ----------
         work : BuildInput
-            What the layout is of.
         constants : CostConstants, optional
             Measured on this machine.
         max_bytes : int, optional
-            Bound of what the greedy may choose.
+            Size limit for the greedy algorithm.
         """
         self.decisions, self.reason = [], ""
         if self.frozen is not None:
@@ -162,7 +156,7 @@ class LiveTables:
     def _change(
         self, work: BuildInput, atoms: _Atoms, clause: I8, constants: CostConstants | None
     ) -> Configuration:
-        """Follow what has come and gone with the dynamic algorithm."""
+        """Apply added and removed clauses to the dynamic algorithm."""
         dynamic = self._follow(atoms, len(work.statistics.events), constants)
         number = np.append(self._number, np.full(self._next - len(self._number), UNKNOWN))
         gone = number != UNKNOWN
@@ -213,7 +207,7 @@ class LiveTables:
         return chosen
 
     def _stay(self, work: BuildInput, atoms: _Atoms, new_count: int) -> Configuration:
-        """Keep the tables there are, by their names."""
+        """Keep the current tables."""
         assert self.choice is not None
         chosen = frozen_configuration(self.choice.tables, work)
         if self._atoms is None:
@@ -222,7 +216,7 @@ class LiveTables:
         return chosen
 
     def _start_from(self, chosen: Configuration, work: BuildInput, atoms: _Atoms) -> None:
-        """Keep in mind what was chosen, in the catalogue's numbers, and by which estimates."""
+        """Record the chosen tables in catalogue numbering, and the estimates used."""
         attribute = work.attribute_id.tolist()
         self._chosen = [tuple(2 * attribute[one] for one in schema.attributes) for schema in chosen.tables]
         self._atoms = atoms
@@ -276,9 +270,9 @@ def _named(chosen: Configuration, work: BuildInput) -> tuple[FrozenTable, ...]:
 
 
 def _merge_if_stable(before: _Atoms, now: _Atoms, event_count: int) -> _Atoms | None:
-    """Return what was known, with new atoms, where nothing has changed by more than chance explains.
+    """Return the old estimates extended with new atoms, or None if the statistics have drifted.
 
-    Atoms that nobody has any more stay known: who leaves is taken off sums as he was added.
+    Unused atoms keep their estimates, so that removing a subscription subtracts what adding it added.
     """
 
     def has_drifted(old: F8, new: F8) -> bool:
@@ -302,7 +296,7 @@ def _merge_if_stable(before: _Atoms, now: _Atoms, event_count: int) -> _Atoms | 
 
 
 def _configuration(clustering: Clustering, work: BuildInput) -> Configuration:
-    """Return the tables there are, by the layout's attributes, of which each must have some."""
+    """Return the current tables in layout numbering, skipping those with unused attributes."""
     layout = {attribute: number for number, attribute in enumerate(work.attribute_id.tolist())}
     schemas = [[layout.get(way >> 1, -1) for way in clustering.ways(table)] for table in clustering.tables]
     kept = sorted(tuple(sorted(schema)) for schema in schemas if min(schema) >= 0)
@@ -316,7 +310,7 @@ def _atoms_of(work: BuildInput, attribute_count: int) -> _Atoms:
     ----------
     work : BuildInput
     attribute_count : int
-        Attributes of the catalogue to have an entry for, at least, though nobody uses them any more.
+        Minimum length of the per-attribute arrays, to cover attributes no longer in use.
     """
     predicates = work.predicates
     no_cells = map_cells(work.spaces, predicates, EMPTY_CONFIGURATION, work.statistics.label)
@@ -337,7 +331,7 @@ def _atoms_of(work: BuildInput, attribute_count: int) -> _Atoms:
 
 
 def decision_record(decision: Decision, attribute_name: Any) -> dict[str, Any]:
-    """Return a decision as a log keeps it, with the names of its attributes.
+    """Return a decision as a log record with attribute names.
 
     Parameters
     ----------

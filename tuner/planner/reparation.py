@@ -1,14 +1,11 @@
-"""Reparation power: what a table that is not there could take from the clusters to be repaired.
+"""Maintains the reparation power of candidate tables (RR-4089, section 4).
 
-RR-4089, section 4: RP(H, C') is the number of subscriptions s in clusters c of C' with nu(p_c) >= nu(p_s^H).
-The candidates PH are the sets of ways of the subscriptions in C' (GA(c)): all of them for subscriptions of
-few atoms, the small ones for others. The sums are kept up as subscriptions and clusters come and go.
+RP(H, C') counts the subscriptions s in clusters c of C' with nu(p_c) >= nu(p_s^H). The candidates are subsets
+of their ways: all subsets for few atoms, otherwise the small ones. Also tracked are the number that would
+strictly improve, their current nu and their saving. All sums are updated incrementally.
 
-Beside RP stand how many of them would really move (strictly better: of two equal tables nobody moves), the
-sum of what they are checked with now, nu(p_c), and of what they would save, nu(p_c) - nu(p_s^H).
-
-With many subscriptions the sums are those of a sample, times its step: every subscription has dozens of
-candidates, and a table that pays has thousands of subscriptions, so a sample of a hundred thousand knows it.
+Large catalogues are sampled and the sums scaled. Each subscription has dozens of candidates and a useful
+table has thousands of subscriptions, so a sample of about 100,000 is enough.
 """
 
 from __future__ import annotations
@@ -26,7 +23,7 @@ from pubsub_cluster.tuner.planner.clustering import BETTER, Clustering
 SUBSETS_MAX = 64
 BLOCK = 1 << 17
 COUNTED_MAX = 1 << 17
-"""Subscriptions of which about so many are counted, where there are twice as many or more."""
+"""Target sample size; sampling starts at twice this many subscriptions."""
 
 _SAMPLE_SALT = 7
 
@@ -74,7 +71,7 @@ class Reparation:
         self.clear()
 
     def clear(self) -> None:
-        """Start from no clusters, and with the step that suits the subscriptions there are when some come."""
+        """Reset the sums; the sampling step is chosen at the next `add`."""
         self._step = 0
         self.power: I8 = np.zeros(0, np.int64)
         self.mover_count: I8 = np.zeros(0, np.int64)
@@ -82,11 +79,11 @@ class Reparation:
         self.saved: F8 = np.zeros(0)
 
     def is_outgrown(self) -> bool:
-        """Say whether there are so many more subscriptions by now that fewer of them would do."""
+        """Return whether the catalogue has grown enough to double the sampling step."""
         return 0 < 2 * self._step <= int(self._clustering.cluster_count.sum()) // COUNTED_MAX
 
     def add(self, numbers: I8, sign: int = 1) -> None:
-        """Count subscriptions as they lie now, or with ``sign = -1`` no more.
+        """Add subscriptions at their current placement, or subtract them with ``sign = -1``.
 
         Parameters
         ----------

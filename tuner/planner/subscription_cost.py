@@ -1,10 +1,8 @@
-"""What each subscription is expected to cost per event, by the model that the tuner chooses tables with.
+"""Estimates each subscription's cost per event with the tuner's cost model.
 
-A clause costs nu * checking in its best place among the tables that the greedy would choose (RR-4089,
-sections 3.1 and 3.2.1), and bears its part of its table's overhead. A Boolean program costs the chance that a
-slot of its access set is open, times the way there and the literals that are looked at on average. Text
-predicates are bits here: to find them in a text is one pass for all subscriptions, belongs to none of them,
-and is not in the model.
+A clause costs nu * checking in its best place under the greedy choice (RR-4089, sections 3.1 and 3.2.1), plus
+its share of the table's overhead. A Boolean program costs the probability of its access set times the cost of
+reaching and evaluating it. The string scan is shared by all subscriptions and is not included.
 """
 
 from __future__ import annotations
@@ -82,10 +80,9 @@ def _clause_costs(work: BuildInput, constants: CostConstants) -> F8:
 
 
 def _program_costs(work: BuildInput, constants: CostConstants, unseen: float) -> F8:
-    """Return what programs cost; `unseen` is the probability of a bit that no event had.
+    """Return the cost of each program; `unseen` is the probability of a bit absent from the sample.
 
-    Of an access set it counts once: that none of a thousand patterns was seen is no reason to expect
-    each of them.
+    It counts once per access set, so that a thousand unseen patterns do not add up to a likely hit.
     """
     ways, starts = work.ways, work.source.program_start
     looked_at = expected_evaluations(work.program_code, starts, ways.probability)

@@ -1,17 +1,12 @@
-"""The thresholds of the dynamic algorithm, and what they are where nobody has set them.
+"""Default thresholds of the dynamic algorithm (RR-4089, section 4.1).
 
-RR-4089, section 4.1, has three: BMmax, the expected checks of a cluster from which on reorganising it is
-considered; Bmin, the subscriptions below which a table is not kept; RPmin, those that a new table must be
-able to take over. What pays depends on the machine and on the events, so the defaults follow from one figure,
-the *price* of a table: what looking into it costs per event, in checks of a subscription, by the measured
-constants.
+All three derive from a table's *price*: its measured lookup cost per event, in units of subscription checks.
 
-- BMmax: `EXCESS_SHARE` of the price, divided by the clusters of the cluster's own table: were all below, not
-  even a table that relieved all clusters of several tables of every check would pay.
-- RPmin: as many subscriptions as save the price, at what those that would move save on average.
-- Bmin: as many subscriptions as save `KEEP_SHARE` of the price, at what those of the table would lose on
-  average if they had to go to the best of the other tables. The gap between both keeps tables from coming
-  and going.
+* BMmax, the expected checks at which a cluster is reorganised: `EXCESS_SHARE` of the price, divided by the
+  number of clusters in its table. Below that, no new table could pay for itself.
+* RPmin, the subscriptions a new table must attract: enough to save its price, at their mean saving.
+* Bmin, the subscriptions a table must keep: enough to save `KEEP_SHARE` of its price, compared with their
+  next best tables. The gap to RPmin provides hysteresis.
 """
 
 from __future__ import annotations
@@ -23,7 +18,7 @@ from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstant
 from pubsub_cluster.tuner.planner.clustering import Clustering
 
 EXCESS_SHARE = 0.1
-"""Of a table's price, in BMmax: a new table takes from about ten others, slots among them."""
+"""Fraction of a table's price used for BMmax: a new table draws from about ten tables and slots."""
 
 KEEP_SHARE = 0.5
 """A table is given up when it saves less than this share of its price."""
@@ -33,7 +28,7 @@ PROBES_PER_CELL = 1.5
 
 
 class TablePrices:
-    """What tables cost, in checks.
+    """Computes table costs in units of subscription checks.
 
     Parameters
     ----------

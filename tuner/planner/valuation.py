@@ -1,7 +1,6 @@
-"""What the greedy weighs: the benefit of a table against its bytes, and the sets of ways that clauses have.
+"""The benefit and size of candidate tables, as defined in RR-4089, section 3.2.2.
 
-Definitions of RR-4089, section 3.2.2. Bytes are those of the layout: hash areas, cluster headers, residual
-columns and targets.
+Sizes model the layout's hash areas, cluster headers, residual columns and targets.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ class TableValue(NamedTuple):
 
     @property
     def per_space(self) -> float:
-        """Benefit per unit of space, by D-07's rules."""
+        """Benefit per byte: 0 without benefit, infinite if no space is added (RR-4089, section 3.2.2)."""
         if self.benefit <= 0.0:
             return 0.0
         return np.inf if self.added_bytes <= 0.0 else self.benefit / self.added_bytes

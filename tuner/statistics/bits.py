@@ -1,7 +1,7 @@
-"""How often bits are set, estimated from the texts of events.
+"""Estimates how often string predicates hold, from sampled strings.
 
-A text predicate is taken to hold where one of its needles is found (`language.strings.needles`): for most
-that is what it says, for others a bound. Work is bounded by looking at fewer texts where predicates are many.
+A predicate is assumed to hold if one of its needles occurs (`language.strings.needles`), which is exact for
+most and an upper bound for the rest. With many predicates, fewer strings are searched to bound the work.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pubsub_cluster.language.values import fold
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
 UNKNOWN_PROBABILITY = 0.1
-"""Of a bit that nothing is known of; it weighs as much as one event."""
+"""Prior probability of a bit, with the weight of one event."""
 
 SEARCHED_BYTES_MAX = 1 << 26
 """Bytes searched on behalf of one attribute, all predicates together."""
@@ -35,7 +35,7 @@ def bit_probabilities(predicates: Sequence[Predicate], events: EventStatistics) 
     predicates : sequence of Predicate
         Kinds TEXT and COMPARE.
     events : EventStatistics
-        May know none.
+        May be empty.
     """
     found = np.full(len(predicates), UNKNOWN_PROBABILITY)
     groups: dict[str | None, list[int]] = {}

@@ -1,4 +1,4 @@
-"""Decoded batches as rows of events: pick some, put several batches into one, always in new arrays."""
+"""Selects and concatenates the events of decoded batches, always copying the arrays."""
 
 from __future__ import annotations
 

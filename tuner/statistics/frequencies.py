@@ -1,11 +1,9 @@
-"""Frequencies of any number of events: counts by attribute, and a uniform sample of whole events.
+"""Mergeable event statistics: per-attribute counts and a uniform sample of whole events.
 
-One definition for whoever counts: the parts of a distributed job, or one process. Counts are exact where an
-attribute has few distinct values (`tuner.statistics.value_counts`). The sample stands for the rest: for
-values that occur together, and for the distribution of an attribute with many. Each event has a priority, a
-hash of where it stands, and those of the smallest priorities are kept: a uniform sample without replacement
-(bottom-k, Cohen and Kaplan, PODC 2007) that is the same however the events were divided. A share p of all
-events is known from k of them with a standard error of sqrt(p (1 - p) / k).
+Counts are exact for attributes with few distinct values (`tuner.statistics.value_counts`). The sample covers
+the other attributes and joint distributions. It keeps the k events with the smallest hash of their position
+(bottom-k; Cohen and Kaplan, PODC 2007), so it does not depend on how the input is split. A fraction p is
+estimated with standard error sqrt(p (1 - p) / k).
 """
 
 from __future__ import annotations
@@ -41,7 +39,7 @@ DEFAULT_LIMITS = CountLimits()
 
 
 class SampledEvents(NamedTuple):
-    """Events of the smallest priorities.
+    """A bottom-k sample: the events with the smallest priorities.
 
     Attributes
     ----------
@@ -58,7 +56,7 @@ NO_EVENTS = SampledEvents(np.zeros(0, np.uint64), RawBatch(0, {}, {}))
 
 
 class Frequencies(NamedTuple):
-    """What is known of some events; an `EventStatistics`.
+    """Counts and a sample of events; implements `EventStatistics`.
 
     Attributes
     ----------
@@ -182,10 +180,7 @@ class EventCounter:
 
 
 def merge(parts: Sequence[Frequencies]) -> Frequencies:
-    """Return the frequencies of all events of the parts, which were counted under the same limits.
-
-    The same in whatever order and groups parts are merged.
-    """
+    """Merge frequencies counted under the same limits; associative and commutative."""
     if not parts:
         return NO_FREQUENCIES
     limits = parts[0].limits

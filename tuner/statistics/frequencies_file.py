@@ -1,7 +1,7 @@
-"""Frequencies as columns: a packed file that the tuner takes in, and bytes on the way between parts of a job.
+"""Serialises frequencies: to a packed file for the tuner, or to bytes between Spark tasks.
 
-Columns of all attributes stand one behind the other, in the order of their names, with `*_start` columns to
-find them again. A file of another format, or one with a byte changed, is refused.
+Per-attribute arrays are concatenated in name order and indexed by `*_start` columns. Corrupt files and other
+format versions are refused.
 """
 
 from __future__ import annotations
@@ -41,15 +41,15 @@ _NO_BOOLEANS = BooleanEntries(np.zeros(0, np.int32), np.zeros(0, np.uint8))
 
 
 class StoredFrequencies(NamedTuple):
-    """What is in a file.
+    """The content of a statistics file.
 
     Attributes
     ----------
     frequencies : Frequencies
     schema : dict
-        Under which the events were read.
+        The schema used to read the events.
     about : dict
-        What else whoever counted has to say.
+        Provenance, such as the sources and creation time.
     """
 
     frequencies: Frequencies
@@ -58,7 +58,7 @@ class StoredFrequencies(NamedTuple):
 
 
 def write_frequencies(path: Path, stored: StoredFrequencies) -> int:
-    """Write a file, complete or not at all; return its size in bytes.
+    """Write a statistics file atomically; return its size in bytes.
 
     Raises
     ------
@@ -72,7 +72,7 @@ def write_frequencies(path: Path, stored: StoredFrequencies) -> int:
 
 
 def read_frequencies(path: Path) -> StoredFrequencies:
-    """Return what a file has, after checking every byte of it.
+    """Read a statistics file, verifying its checksums.
 
     Raises
     ------

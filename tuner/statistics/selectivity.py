@@ -1,13 +1,12 @@
-"""Statistics: how often predicates hold, estimated from events.
+"""Estimates the selectivity of predicates from events.
 
-`EventSample` keeps recent live events as decoded batches, independent of any layout;
-`tuner.statistics.frequencies` has counts of any number of events beside a sample of them. When a layout is
-built, values are encoded against the new code spaces: counts per label give the probability of any interval
-(the papers' nu and mu). Beside n values of an attribute stand the root of n, spread evenly over its labels
-(the minimax estimate of frequencies), and one where there is none: without a sample all labels are equally
-likely, and a constant that a small sample missed by chance is never thought so rare that all its clauses
-would best hang off it alone. The labels of the events themselves are kept beside the counts, for joint
-frequencies. Old events leave the sample as new ones come, which is its decay.
+`EventSample` keeps a sliding sample of live events, independent of any layout; `tuner.statistics.frequencies`
+is the offline alternative. A build encodes the values against its code spaces, and the label counts give the
+probability of any interval (the papers' nu and mu). Each event's labels are kept for joint frequencies.
+
+An attribute's n values are smoothed with a uniform prior of weight max(sqrt(n), 1), the minimax estimate.
+Without a sample all labels are equally likely, and a constant missed by chance is not mistaken for a
+perfectly selective one.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class LabelStatistics(NamedTuple):
     label : float64[L]
         Of each label slot (``label_start[a] + label``).
     present : float64[A]
-        That an attribute has a value.
+        Probability that an attribute has a value.
     events : int32[m, A]
         Labels of sampled events, 0 where missing, of several values the last; at most `EVENT_LABELS_MAX`
         items, so with thousands of attributes only the first events.
@@ -63,7 +62,7 @@ class TextCounts(NamedTuple):
     ----------
     times : Counter of bytes
     event_count : int
-        In so many events.
+        Number of events counted.
     """
 
     times: Counter[bytes]
@@ -71,7 +70,7 @@ class TextCounts(NamedTuple):
 
 
 class EventStatistics(Protocol):
-    """What the builder asks of whatever knows events."""
+    """The builder's interface to event statistics."""
 
     def statistics(self, spaces: CodeSpaces, attribute_names: Sequence[str]) -> LabelStatistics:
         """Return the probabilities of labels and presence against `spaces`."""
@@ -81,13 +80,13 @@ class EventStatistics(Protocol):
 
 
 class EventSample:
-    """A bounded sample of recent events; old ones make room for new ones.
+    """A bounded sample of recent events; the oldest are evicted first.
 
     Parameters
     ----------
     event_count_max : int
-        Events held at most; one batch gives at most a sixteenth of them, evenly spread over it, or half of
-        the room that is left, where that is more: what is chosen by few events is visibly worse.
+        Capacity. A batch contributes evenly spaced events, up to a sixteenth of the capacity or half of the
+        free space if that is more. Filling quickly matters because small samples give poor tables.
     """
 
     def __init__(self, event_count_max: int = SAMPLE_EVENTS_MAX) -> None:
@@ -127,8 +126,8 @@ class EventSample:
     def statistics(self, spaces: CodeSpaces, attribute_names: Sequence[str]) -> LabelStatistics:
         """Return the probabilities of labels and presence against `spaces`.
 
-        Batches are put together first, because to look values up costs as much as there are constants: they
-        may be of one event.
+        Batches are concatenated first: each lookup costs time proportional to the number of constants, even
+        for a single event.
         """
         return label_statistics(spaces, attribute_names, join_batches(self._batches, attribute_names))
 

@@ -1,10 +1,8 @@
-"""How often an attribute has which value: exact while its distinct values are few, else how many there are.
+"""Mergeable value counts of one attribute: exact for few distinct values, otherwise a sketch.
 
-Counts of parts of the events merge into those of all, in whatever order and groups: an attribute is counted
-exactly if and only if the distinct values of all parts together are few. Beyond that only the smallest hashes
-of distinct values are kept, which say how many there are (Bar-Yossef et al., RANDOM 2002, with k smallest
-values; the relative standard error is 1 / sqrt(k - 2)), and how values are distributed is left to a sample
-of events (`tuner.statistics.frequencies`). No step runs Python for each value, only for each distinct text.
+The result does not depend on the merge order. Beyond the limits, only the k smallest hashes are kept to
+estimate the distinct count (Bar-Yossef et al., RANDOM 2002; relative standard error 1 / sqrt(k - 2)), and the
+distribution comes from the event sample (`tuner.statistics.frequencies`). Counting is vectorised.
 """
 
 from __future__ import annotations
@@ -28,10 +26,10 @@ from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.statistics.event_rows import text_list
 
 LARGE_WHOLE = 1 << 53
-"""Below it a number key is the parts of one double, which is their sum."""
+"""Below this, the two parts of a number key add up exactly to one double."""
 
 SPAN_MIN = 1 << 12
-"""Integers within so many, or within as many as there are values, are counted without sorting them."""
+"""Integers spanning less than this, or less than their count, are counted without sorting."""
 
 LONG_TEXT_BYTES = 512
 """Longer texts are hashed one by one."""
@@ -41,7 +39,7 @@ _WORD_BYTES = 8
 
 
 class CountLimits(NamedTuple):
-    """What is kept at most.
+    """Size limits of the statistics.
 
     Attributes
     ----------
@@ -50,9 +48,9 @@ class CountLimits(NamedTuple):
     text_bytes : int
         Bytes of its distinct texts.
     hashes : int
-        Of distinct values, of an attribute that is not.
+        Sketch size for an attribute that is not counted exactly.
     events : int
-        In the sample.
+        Sample size.
     """
 
     distinct: int = 4_096
@@ -81,7 +79,7 @@ NO_NUMBERS = NumberCounts(np.zeros(0, np.int64), np.zeros(0), np.zeros(0, np.int
 
 
 class Totals(NamedTuple):
-    """Known exactly of every attribute.
+    """Totals that are exact for every attribute.
 
     Attributes
     ----------
@@ -104,7 +102,7 @@ class Totals(NamedTuple):
 
 
 class AttributeCounts(NamedTuple):
-    """What is known of the values of one attribute.
+    """The value counts or distinct-value sketch of one attribute.
 
     Attributes
     ----------
@@ -156,7 +154,7 @@ NO_VALUES = AttributeCounts()
 
 
 def add_values(known: AttributeCounts, entries: AttributeEntries, limits: CountLimits) -> AttributeCounts:
-    """Return `known` with the values that more events have."""
+    """Return `known` with the values of `entries` added."""
     numbers, texts, booleans = entries
     true_count = int(np.count_nonzero(booleans.value)) if booleans is not None else 0
     seen = AttributeCounts(
