@@ -1,5 +1,6 @@
-"""Matchers of the papers behind one interface (`interface.Matcher`), by name (`registry.MATCHERS`).
+"""The matching algorithms of five papers, behind one interface.
 
-They are rivals of the cluster's own engine and means to redraw the papers' figures: correct on all that their
-language has, and plain about what it has not. None of them is needed to run a cluster.
+They serve as baselines, reproduce the papers' figures and can run in a cluster with ``start --engine``. The
+default engine does not need them. Each subpackage covers one paper and gives its citation. Start with
+`interface`, then `registry`.
 """

@@ -1,6 +1,6 @@
-"""Conjunctions by number: who owns each, of how many predicates it is made, and of which.
+"""Storage for conjunctions: the owner, size and predicates of each.
 
-Numbers that deletions have freed are given again before new ones (TOPSS section 3).
+Freed ids are reused before new ones are allocated (TOPSS section 3).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ ROOM_LEAST = 64
 
 
 class Parts(NamedTuple):
-    """What predicates some conjunctions have, pair by pair.
+    """(conjunction, predicate) pairs as parallel arrays.
 
     Attributes
     ----------
@@ -34,7 +34,7 @@ class Parts(NamedTuple):
 
 
 class ConjunctionStore:
-    """Conjunctions of the predicates of an index.
+    """Conjunctions over the predicates of a `PredicateIndex`.
 
     Attributes
     ----------

@@ -1,10 +1,10 @@
-"""Subscriptions as conjunctions of comparisons: the language of the matchers that evaluate predicates.
+"""Convert subscriptions to conjunctions of comparisons, the input of the predicate-based matchers.
 
 A predicate is ``value OP constant`` on a dimension (`algorithms.dimensions`; RR-4089 section 1.1): six
-operators on numbers, ``=`` and ``!=`` on texts and booleans. "There is a value" is ``>= -inf``. A
-subscription is a disjunction of conjunctions of them; "in a set" is a disjunction of equalities. Since the
-rows of a search have one value per dimension, a conjunction is brought to its shortest form: per dimension
-one ``=``, or at most one lower end, one upper end and ``!=`` between them; contradictions are dropped.
+operators for numbers, ``=`` and ``!=`` for strings and booleans. Existence becomes ``>= -inf`` and set
+membership a disjunction of equalities. An event row has one value per dimension, so each conjunction is
+simplified to, per dimension, either one ``=`` or at most two bounds with any ``!=`` between them.
+Contradictory conjunctions are dropped.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Conjunctions(NamedTuple):
 
 
 class Core(Protocol):
-    """What searches: a data structure over `Conjunctions`."""
+    """A searchable data structure over `Conjunctions`."""
 
     def build(self, catalogue: Conjunctions) -> None:
         """Take conjunctions in place of all that were there."""
@@ -113,7 +113,7 @@ _WHY_KIND = {
 
 
 class ConjunctionMatcher(RowMatcher):
-    """For subscriptions that are conjunctions, or disjunctions of few.
+    """Adapts a `Core` to `interface.Matcher`, for subscriptions that expand to few conjunctions.
 
     Parameters
     ----------

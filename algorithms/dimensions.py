@@ -1,12 +1,11 @@
-"""Events as rows of numbers: one dimension for each (attribute, value kind) that subscriptions speak of.
+"""Encode events as numeric rows, with one dimension per (attribute, value kind) in use.
 
-Numbers are doubles, booleans 0 and 1; a text is the number that it got when a subscription first named it
-("attributes such as name can be indexed and therefore linearized", RIABOV section 1), and `UNNAMED` where
-none did, so that only equality has a meaning there.
+Numbers are doubles and booleans 0 or 1. Strings are dictionary-encoded in order of first use by a
+subscription (RIABOV section 1), with `UNNAMED` for all others, so they support only equality.
 
-What is no such row is *odd*: an event with several values of one attribute, with an integer that no double
-equals, with the number that stands for absence, or with a text or boolean where attributes are compared. Odd
-events are rare, and whoever uses this evaluates them subscription by subscription.
+An event needs the fallback if it has several values for an attribute, an integer that no double represents,
+the sentinel for absence, or a string or boolean in an attribute-to-attribute comparison. Callers evaluate
+these rare events against each subscription directly.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ class Rows(NamedTuple):
     ----------
     values : float64[events, dimensions]
     is_odd : bool[events]
-        Which ones are no rows; refused ones neither.
+        Events that cannot be encoded as a row.
     """
 
     values: F8
@@ -45,7 +44,7 @@ class Rows(NamedTuple):
 
 
 class Dimensions:
-    """The dimensions that subscriptions have had predicates on; they are never given up.
+    """An append-only registry of the dimensions used by subscriptions.
 
     Parameters
     ----------

@@ -1,10 +1,9 @@
-"""A matcher of the papers in the place of the engine.
+"""Run one of the papers' matchers as a worker's engine (``start --engine``).
 
-It follows the catalogue: before a batch it takes in the rows that are new to it, as expressions over
-canonical values (`language/compiler/denormalise.py`), and gives up those that are removed. There are no
-generations; what a batch must not see is dropped as for the engine (`workers.matching.visibility`). It is for
-catalogues of a few ten thousand: rows are Python objects on the way in, and every matcher costs what its
-paper says.
+Before each batch, new catalogue rows are converted back to expressions (`language.compiler.denormalise`)
+and inserted, and removed rows are deleted. There are no layouts. Results pass through the usual visibility
+filter (`workers.matching.visibility`). Rows are loaded as Python objects, so this suits catalogues of tens
+of thousands.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ SAMPLE_EVENTS: tuple[dict[str, Any], ...] = ({"a": 1, "b": 2, "c": 2.5, "d": 1, 
 
 
 class MatcherEngine(MatchEngine):
-    """A `MatchEngine` whose one generation, the empty one, is matched by a matcher of `algorithms.registry`.
+    """A `MatchEngine` that delegates to a registered matcher and stays on the empty generation.
 
     Parameters
     ----------

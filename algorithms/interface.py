@@ -1,8 +1,7 @@
-"""What every matcher offers.
+"""The interface of all matchers.
 
-A subscription is known by its *handle*, an integer that whoever builds the matcher chooses. A matcher whose
-language is narrower than the project's says so through `supports`, and refuses what it does not support; it
-is never silently wrong.
+A subscription is identified by an integer handle chosen by the caller. A matcher that covers only part of
+the language reports this through `supports` and refuses other subscriptions.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ Catalogue: TypeAlias = Sequence[tuple[int, Expression]]
 
 
 class Matches(NamedTuple):
-    """Who matches the events of a batch.
+    """The matching handles for each event of a batch.
 
     Attributes
     ----------
@@ -42,7 +41,7 @@ class Matches(NamedTuple):
 
 
 class Matcher(Protocol):
-    """A way to match."""
+    """A mutable set of subscriptions that can be matched against event batches."""
 
     def supports(self, expression: Expression) -> str | None:
         """Return why a subscription is outside the matcher's language; None: it is not."""
@@ -82,7 +81,7 @@ class Matcher(Protocol):
 
 
 class Entry(NamedTuple):
-    """A matcher's line in the list (`registry.MATCHERS`).
+    """An entry of `registry.MATCHERS`.
 
     Attributes
     ----------

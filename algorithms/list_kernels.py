@@ -1,12 +1,11 @@
-"""Kernels of many lists of numbers in one array, such as the subscriptions of each predicate, or of a bucket.
+"""Kernels for many growable integer lists in one pool, such as the subscriptions of each predicate.
 
-A list lies in one piece of the pool, so that it is read in order; the word before it is its capacity. A full
-list moves to a piece of twice the size; pieces that are given up are used again, by powers of two.
+A list is a contiguous block preceded by its capacity. A full list moves to a block twice as large, and
+freed blocks are reused through power-of-two size classes.
 
-`lists` is ``(int32[lists, 2] heads, int32[...] pool, int64[1 + CLASSES] state)``: a head is where a list
-begins in the pool (0: it has no piece) and how long it is; ``state[0]`` is the first word of the pool that
-was never used, ``state[1 + k]`` the first free piece with a capacity of 2**k to 2**(k + 1) - 1, whose first
-word names the next.
+`lists` is ``(int32[lists, 2] heads, int32[...] pool, int64[1 + CLASSES] state)``. A head holds the list's
+offset (0 if unallocated) and length. ``state[0]`` is the pool's high-water mark. ``state[1 + k]`` is the
+first free block of capacity 2**k to 2**(k + 1) - 1, whose first word points to the next.
 """
 
 from __future__ import annotations

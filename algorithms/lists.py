@@ -14,12 +14,7 @@ POOL_LEAST = 1 << 10
 
 
 class Lists:
-    """Lists, empty at first.
-
-    Parameters
-    ----------
-    count : int
-    """
+    """A pool of `count` integer lists, initially empty."""
 
     def __init__(self, count: int) -> None:
         self.heads = np.zeros((count, 2), np.int32)

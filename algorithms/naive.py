@@ -1,6 +1,6 @@
-"""Naive: every subscription is looked at for every event. The reference of all others; its language is all.
+"""The naive matcher: evaluate every subscription on every event (LESUB, "naive").
 
-Cost: one evaluation per (event, subscription). Source: every paper's first matcher (LESUB, "naive").
+It supports the whole language and is the reference for all other matchers.
 """
 
 from __future__ import annotations
@@ -15,12 +15,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 
 class Naive:
-    """See the module; implements `interface.Matcher`.
-
-    Parameters
-    ----------
-    schema : Schema
-    """
+    """Direct evaluation as an `interface.Matcher`."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA) -> None:
         self._schema = schema

@@ -1,8 +1,8 @@
-"""Distinct predicates, each stored once under a number: first phase of the matchers that evaluate predicates.
+"""An index of deduplicated predicates: the first phase of the predicate-based matchers.
 
-Source: LESUB, fair predicate algorithm ("each predicate is stored just once"); RR-4089 section 2.1; TOPSS
-section 3 (freed numbers are given again before new ones). Cost: a search of ``log2`` steps per attribute of
-the event and comparison in use, and the output; an insertion shifts the predicates of its slot.
+See LESUB's fair predicate algorithm, RR-4089 section 2.1 and TOPSS section 3 (id reuse). A search costs one
+binary search per event attribute and operator in use, plus the output. An insertion shifts the predicates
+of its slot.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ ARENA_LEAST = 64
 
 
 class PredicateIndex:
-    """Predicates by number, and the numbers of those that an event satisfies.
+    """Assigns ids to predicates and finds those that an event satisfies.
 
-    A number below `bound` is a predicate's, or free. Each holds as many references as it was added.
+    Predicates are reference-counted, and all ids are below `bound`.
     """
 
     def __init__(self) -> None:

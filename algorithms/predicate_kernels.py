@@ -1,13 +1,12 @@
 """Kernels of the index of distinct predicates (`predicate_index`).
 
-A *slot* holds the predicates of one attribute and comparison, sorted by constant, so that those which a value
-satisfies are a prefix, a suffix, one, or all but one of them ("deduction", LESUB, fair predicate algorithm;
-TOPSS section 3.2, inference). Slots lie in one arena, each with room to grow; a slot that is full moves to
-the arena's end with twice the room.
+A *slot* holds the predicates of one attribute and operator, sorted by constant, so a value satisfies a
+prefix, a suffix, one or all but one of them (LESUB's "deduction"; TOPSS section 3.2). Slots share an arena.
+A full slot moves to its end with twice the capacity.
 
-`index` is ``(int64[slots, 3] slots, float64[arena] constants, int32[arena] ids, int64[1] top)``: a slot's row
-is where it begins, how many predicates it has and has room for; slot ``6 * attribute + comparison``;
-``top[0]`` is where the arena's unused end begins. Each kernel has its plain twin in `predicate_reference`.
+`index` is ``(int64[slots, 3] slots, float64[arena] constants, int32[arena] ids, int64[1] top)``. Row ``6 *
+attribute + comparison`` of `slots` holds offset, length and capacity, and ``top[0]`` is the arena's
+high-water mark. Reference implementations are in `predicate_reference`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The kernels of `predicate_kernels` once more, with the same signatures, plainly."""
+"""Reference implementations of `predicate_kernels`, with the same signatures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A matcher whose search reads events as rows of numbers: all of `interface.Matcher` but the search."""
+"""Base class of the matchers that read events as numeric rows; subclasses provide the search."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 
 class RowMatcher(ABC):
-    """Implements `interface.Matcher`; events that are no rows are evaluated subscription by subscription.
+    """An `interface.Matcher` that falls back to direct evaluation for events it cannot encode.
 
     Parameters
     ----------

@@ -1,8 +1,8 @@
 """Kernels of a hash table whose keys are sequences of words (`sequence_table`).
 
-`table` is ``(int32[slots] slots, int64[room + 1] starts, uint64[...] words, int64[1] count)``: a slot has the
-number of a key or -1, open addressing with steps of one; key i is ``words[starts[i]:starts[i + 1]]``. Each
-kernel has its plain twin in `sequence_reference`.
+`table` is ``(int32[slots] slots, int64[capacity + 1] starts, uint64[...] words, int64[1] count)``, with
+linear probing. A slot holds a key id or -1, and key i is ``words[starts[i]:starts[i + 1]]``. Reference
+implementations are in `sequence_reference`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The kernels of `sequence_kernels` once more, with the same signatures, plainly; they set no slots."""
+"""Reference implementations of `sequence_kernels`; they do not fill the hash slots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A hash table whose keys are sequences of words: each distinct one has a number, from 0 on."""
+"""A hash table that assigns dense ids to sequences of words."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SLOTS_LEAST = 16
 
 
 class SequenceTable:
-    """Keys by number; none is ever taken out."""
+    """An append-only mapping from word sequences to ids."""
 
     def __init__(self) -> None:
         self._slots: I4 = np.full(SLOTS_LEAST, -1, np.int32)

@@ -1,4 +1,4 @@
-"""``bench``: the named workloads, measured on this machine against rivals, answers checked."""
+"""``bench``: measure a named workload against baselines and check the results."""
 
 from __future__ import annotations
 

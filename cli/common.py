@@ -1,10 +1,8 @@
-"""What all commands share: options, the way to a cluster, and how results and errors look.
+"""Options, connection handling and output conventions shared by all commands.
 
-Rules of `cli/`: a command parses, makes one call and prints. Results go to standard output, everything
-else (progress, summaries, errors) to standard error, so that a pipe gets results only. With ``--json`` a
-result is JSON. An error is printed as ``Error:`` with what was seen, what is allowed and what to do; the
-exit code is 1, and 2 when the command line itself is wrong. Nothing heavy is imported at the top of a
-module here: `pubsub-cluster --help` has to answer at once.
+Results go to standard output, as JSON with ``--json``. Progress, summaries and errors go to standard error.
+An error shows the condition, the value seen, the limit and a remedy. The exit code is 1, or 2 for a usage
+error. Import heavy modules inside functions, so that ``--help`` stays fast.
 """
 
 from __future__ import annotations
@@ -39,7 +37,7 @@ R = TypeVar("R")
 
 
 class ReportedError(click.ClickException):
-    """A `PubSubError` on its way to the terminal."""
+    """Wraps a `PubSubError` so that click prints it."""
 
     exit_code = EXIT_ERROR
 
@@ -56,7 +54,7 @@ class ReportedError(click.ClickException):
 
 
 def error_text(error: PubSubError, title: str = "Error") -> str:
-    """Return the lines that a person reads: condition, seen, limit, remedy."""
+    """Format an error for the terminal: condition, seen, limit, remedy."""
     lines = f"{title}: {error.condition}.".splitlines()
     lines.extend(f"    {line}" for line in str(error.fields.get("picture", "")).splitlines())
     seen = with_instants(error.seen) if isinstance(error, WindowError) else error.seen
@@ -78,7 +76,7 @@ def _short(text: str, size_max: int = SEEN_SIZE_MAX) -> str:
 
 @contextlib.contextmanager
 def reporting(ctx: click.Context) -> Iterator[None]:
-    """Turn what a command may raise into what a person can read."""
+    """Convert a command's exceptions into messages and exit codes."""
     try:
         yield
     except PubSubError as error:
@@ -87,7 +85,7 @@ def reporting(ctx: click.Context) -> Iterator[None]:
         click.echo("Stopped.", err=True)
         ctx.exit(EXIT_INTERRUPTED)
     except BrokenPipeError:
-        # The reader of our output has gone (`| head`); the interpreter must not complain at its exit.
+        # The reader closed the pipe, as `| head` does.
         say_no_more()
         ctx.exit(0)
     except OSError as error:
@@ -95,9 +93,9 @@ def reporting(ctx: click.Context) -> Iterator[None]:
 
 
 def refused_by_the_system(error: OSError) -> ReportedError:
-    """Return what a person is told of what no command foresaw: output to a full disk, first of all.
+    """Convert an unexpected `OSError`, such as a full disk, into a reportable error.
 
-    It is said on standard error alone: the output may be what is wrong.
+    It goes only to standard error, because standard output may be what failed.
     """
     reason = error.strerror or str(error)
     if error.filename is None and error.errno in NO_OUTPUT:
@@ -114,7 +112,7 @@ def refused_by_the_system(error: OSError) -> ReportedError:
 
 
 def say_no_more() -> None:
-    """Let what is left of the output go nowhere: the interpreter would complain of it at its exit."""
+    """Redirect standard output to /dev/null, so that flushing it at exit cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
@@ -199,7 +197,7 @@ def check_running(data_dir: Path | None) -> None:
 
 
 def is_running(data_dir: Path) -> bool:
-    """Say whether a process listens on the directory's socket; a file that a dead one left does not count."""
+    """Return whether a process listens on the directory's socket; a stale socket file does not count."""
     import socket
 
     from pubsub_cluster.protocol.paths import socket_path
@@ -217,7 +215,7 @@ def is_running(data_dir: Path) -> bool:
 
 @contextlib.contextmanager
 def at_the_cluster(what: str) -> Iterator[None]:
-    """Say, of what goes on without this command, that Ctrl-C has ended no more than the wait for it."""
+    """On Ctrl-C, point out that the operation `what` continues in the cluster."""
     try:
         yield
     except KeyboardInterrupt:
@@ -265,12 +263,12 @@ def emit_json(value: Any) -> None:
 
 
 def emit_lines(values: list[dict[str, Any]]) -> None:
-    """Print JSON documents, one a line, all of them in one write."""
+    """Print one JSON document per line, in a single write."""
     import orjson
 
     click.echo(b"".join(orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE) for value in values), nl=False)
 
 
 def note(text: str) -> None:
-    """Say something to the person, not to the pipe."""
+    """Print a message to standard error."""
     click.echo(text, err=True)

@@ -1,8 +1,8 @@
-"""Settings of a cluster from a TOML file and from options, checked before anything starts.
+"""Build and validate a `ClusterConfig` from a TOML file and command-line options.
 
-A file may set what `ClusterConfig` has, under the same names, with a table ``[limits]`` and a table
-``[schema]`` (or ``schema = "FILE.json"``). A key that is not known is refused, with the nearest known one:
-a setting that is silently ignored is the worst kind of mistake. Options win over the file.
+The keys are the fields of `ClusterConfig`, plus the tables ``[limits]`` and ``[schema]`` (or ``schema =
+"FILE.json"``). An unknown key is an error with a spelling suggestion, so a typo is never silently ignored.
+Options override the file.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ _interrupted = False
 
 
 def _leave(signal_number: int, frame: FrameType | None) -> None:
-    """End at once: nothing has been started yet, or everything has been put away."""
+    """Exit immediately; used before and after the command, when there is nothing to clean up."""
     os.write(2, b"Stopped.\n")
     os._exit(EXIT_INTERRUPTED)
 
@@ -27,7 +27,7 @@ def _interrupt(signal_number: int, frame: FrameType | None) -> None:
 
 
 def _interrupt_again(told: sys.UnraisableHookArgs) -> None:
-    """Raise once more, a moment later: what is raised in a callback, as imports have, goes no further."""
+    """Re-raise an interrupt that was swallowed in a callback, as happens during imports."""
     if told.exc_type is KeyboardInterrupt and _interrupted:
         signal.setitimer(signal.ITIMER_REAL, AGAIN_S)
     else:

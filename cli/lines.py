@@ -1,8 +1,7 @@
-"""Lines of files and pipes, as ``load``, ``publish`` and ``unsubscribe`` read them.
+"""Read lines from files and pipes for ``load``, ``publish`` and ``unsubscribe``.
 
-A file may be packed with gzip, told by its first bytes as `match` does, and may begin with a byte order mark,
-which is no part of its first line. Of a pipe, lines are given as they come; whoever gathers them is told when
-they have waited long enough.
+gzip is detected by its magic bytes and a byte order mark is stripped. For pipes, `PAUSE` markers let the
+caller flush a partial batch when input stalls.
 """
 
 from __future__ import annotations
@@ -15,19 +14,19 @@ from collections.abc import Iterable, Iterator
 from typing import Any, BinaryIO
 
 WAIT_S = 0.1
-"""Longest wait of a line for others to go with."""
+"""Maximum time that a line waits for its batch to fill."""
 READ_SIZE_BYTES = 1 << 16
 PAUSE = b""
-"""No line, not even an empty one: those before it are to wait no longer."""
+"""Flush marker; unlike a blank line, it has no newline."""
 
 
 def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
-    """Yield the lines of a file, unpacked; of a pipe, `with_pauses` has `PAUSE` between them.
+    """Yield decompressed lines; with `with_pauses`, also yield `PAUSE` when a pipe stalls.
 
     Raises
     ------
     EventError
-        The file cannot be read on: it is torn, say.
+        Reading failed, for example on a truncated gzip file.
     """
     from pubsub_cluster.readers.log_files import BYTE_ORDER_MARK, unpacked, unreadable
     from pubsub_cluster.sigma_rules.documents import UNREADABLE
@@ -35,7 +34,7 @@ def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
     try:
         lines: Iterable[bytes] = unpacked(file, head_of(file))
         if with_pauses and lines is file and _is_pipe(file):
-            lines = _as_they_come(file)
+            lines = _read_pipe(file)
         coming = iter(lines)
         if first := next(coming, b"").removeprefix(BYTE_ORDER_MARK):
             yield first
@@ -45,7 +44,7 @@ def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
 
 
 def size_bytes_of(file: BinaryIO) -> int | None:
-    """Return how many bytes of lines a file has; None where that is not known before they are read."""
+    """Return the size of a regular, uncompressed file, otherwise None."""
     from pubsub_cluster.readers.log_files import is_gzip
 
     found = _status(file)
@@ -55,7 +54,7 @@ def size_bytes_of(file: BinaryIO) -> int | None:
 
 
 def head_of(file: Any) -> bytes:
-    """Return first bytes of a file that nobody has read of, and leave them there; none if it cannot be."""
+    """Peek at the first bytes of an unread file; empty if it cannot peek."""
     peek = getattr(file, "peek", None)
     return b"" if peek is None else bytes(peek(2))
 
@@ -72,11 +71,11 @@ def _status(file: BinaryIO) -> os.stat_result | None:
         return None
 
 
-def _as_they_come(file: Any) -> Iterator[bytes]:
+def _read_pipe(file: Any) -> Iterator[bytes]:
     rest: list[bytes] = []  # the beginning of a line whose end has not come yet
     deadline: float | None = None  # of the first line since the last pause
     while True:
-        # What `read1` leaves in the file's own buffer is nothing: `select` sees all that there is.
+        # `read1` leaves nothing in the file's buffer, so `select` sees all pending data.
         if deadline is not None and not _has_more(file, deadline - time.monotonic()):
             deadline = None
             yield PAUSE

@@ -1,7 +1,7 @@
-"""The `pubsub-cluster` command: a group whose commands are imported when they are used.
+"""The top-level `pubsub-cluster` group. Register new commands in `COMMANDS`.
 
-Idea: the table below is all that the group knows. Listing the commands imports their modules, which hold
-options and help only; Numba, NumPy and matplotlib are imported inside the functions that need them.
+Commands are imported on use. ``--help`` imports them all, so their modules must import Numba, NumPy and
+matplotlib only inside functions.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class LazyGroup(click.Group):
     """A group that finds its commands by name in `COMMANDS`, in that order."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the names in the order of the table: that of a first session."""
+        """Return the command names in the order of `COMMANDS`."""
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -81,7 +81,7 @@ class LazyGroup(click.Group):
             raise click.exceptions.Exit(0) from None
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run a command; whatever it raises is told in one way."""
+        """Run a command with uniform error reporting."""
         with reporting(ctx):
             return super().invoke(ctx)
 
@@ -122,7 +122,7 @@ def run() -> int:
 
 
 def main() -> None:
-    """Entry point of console scripts of before; see `pubsub_cluster.cli.__main__`."""
+    """Entry point of console scripts from older installs; see `pubsub_cluster.cli.__main__`."""
     run_interruptibly(lambda: run)
 
 

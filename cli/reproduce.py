@@ -1,4 +1,4 @@
-"""``reproduce``: the papers' experiments, redrawn with our numbers, and what becomes of their claims."""
+"""``reproduce``: run the papers' experiments and test their claims."""
 
 from __future__ import annotations
 

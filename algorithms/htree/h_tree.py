@@ -1,22 +1,20 @@
-"""H-Tree: a hash table over the cells of several attributes; it is asked for every cell that a value lies in.
+"""H-Tree: a hash table over overlapping cells of several attributes (HTREE section 3).
 
-Idea (HTREE section 3). The domain of an attribute is divided into c segments; two neighbours are a cell, so
-cells overlap by a segment, and a range no wider than a segment lies wholly in one of c - 1 cells: the one
-whose centre is nearest to its own. Cell c - 1 is for subscriptions without a range there. The cells of l
-attributes are the digits of a bucket, which lists subscriptions. An event's value lies in one or two cells
-(three on an edge); the event is compared with all subscriptions of all buckets that have these cells, or cell
-c - 1.
+An attribute's domain is divided into c segments, and each two adjacent segments form a cell. A range no
+wider than a segment fits in the one of these c - 1 cells whose centre is nearest its own. Cell c - 1 holds
+subscriptions that do not constrain the attribute. The cells of l attributes are the digits of a bucket
+number. A value lies in one or two cells (three on a boundary), and an event is checked against all buckets
+formed from those cells and cell c - 1.
 
-Wide ranges (D-25) are split into pieces no wider than a segment, and a subscription stands in the bucket of
-each combination of pieces; it is reported once. One with too many pieces has its widest ranges count as none.
-Attributes, conversion of values and the number of cells: see `plan`. When twice as many subscriptions have
-come, the plan is made anew ("H-Tree can be reconstructed based on these discovered popular attributes").
+Wider ranges are split into pieces (section 3.3). The subscription is stored once per combination of pieces
+and reported once. If that needs too many copies, its widest ranges are not indexed. `plan` chooses the
+attributes, value transforms and c, and is rerun when the number of subscriptions doubles.
 
-Cost. Search: up to 3^l buckets, and a share of about (1 - r + 2r/c)^l of the subscriptions, r of which have a
-range on an indexed attribute. Insertion: l cells. Deletion: one bucket. Space: a number per copy and c^l
-heads of 8 bytes. Rows are stored in the order of their buckets, so that a bucket is read in order (ours; the
-paper's list of subscriptions has no order), each with its ranges on indexed attributes last: of those, a
-candidate's are likely to hold. Limits: the language of boxes.
+A search visits up to 3^l buckets and about (1 - r + 2r/c)^l of the subscriptions, where r is the fraction
+that constrain an indexed attribute. Insertion computes l cells and deletion scans one bucket. Space is one
+id per copy plus c^l 8-byte list heads. Unlike in the paper, rows are stored in bucket order for sequential
+reads, with indexed ranges last because a candidate probably satisfies them. Supports only boxes
+(`riabov.boxes`).
 """
 
 from __future__ import annotations
@@ -120,7 +118,7 @@ class HTreeCore(RangeCore):
 
 
 class HTree(RangeMatcher):
-    """See the module; implements `interface.Matcher`."""
+    """H-Tree as an `interface.Matcher`."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA) -> None:
         super().__init__("h-tree", HTreeCore, schema)

@@ -1,16 +1,16 @@
-"""Kernels of the H-Tree: cells of ranges and of values (HTREE section 3.3, D-24, D-25), buckets, search.
+"""H-Tree kernels: cell assignment (HTREE sections 3.1 and 3.3), bucket updates and search.
 
-`index` is what says where rows belong:
+`index` maps rows to buckets:
 
-- int16[attributes] slot: which indexed attribute each one is, or -1; attributes beyond it are not indexed;
-- float64[l, 3] line: lowest and highest value of each, and 1 / (half their distance), or 0;
-- float64[l, K] knots: ascending; with K > 0 a value's position is the share of knots that do not exceed it
-  (Y = F(X)), else where it lies between lowest and highest;
-- int64[l] base: what a cell counts in the number of a bucket, first attribute highest;
-- c; and the most copies of a row.
+- int16[attributes] slot: position among the indexed attributes; -1 or out of range if not indexed.
+- float64[l, 3] line: minimum, maximum and 1 / (half their distance), or 0.
+- float64[l, K] knots: ascending. With K > 0, a value's position is the fraction of knots at or below it
+  (Y = F(X)); otherwise it is interpolated between minimum and maximum.
+- int64[l] base: weight of each cell in the bucket number, first attribute highest.
+- c, and the maximum number of copies of a row.
 
-Positions lie in [0, 1] and never fall when a value grows, whatever is rounded: that is all that finding every
-match takes. Each kernel has its plain twin in `htree/reference.py`.
+Correctness needs only that positions lie in [0, 1] and stay monotonic in the value despite rounding.
+Reference implementations are in `htree/reference.py`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Which attributes an H-Tree indexes, how their values are spread out, and how many cells they have.
+"""Choose an H-Tree's indexed attributes, value transforms and cell count.
 
-Source: HTREE section 3.2: popular attributes first, and those with narrow ranges. Both are one number here:
-the share of subscriptions that an attribute leaves on average (`tradeoff.expected_share`), least first.
-Popularity is counted in one pass. Section 3.3: values are converted by the distribution function of the
-constraints' values, here the empirical one, unless the plan says otherwise. Section 3.5: cells by formula 8.
+HTREE section 3.2 prefers popular attributes with narrow ranges. We combine both into the expected fraction
+of subscriptions that pass an attribute (`tradeoff.expected_share`) and take the lowest first. By default,
+values are transformed by the empirical distribution of the constraints (section 3.3). The cell count comes
+from formula 8 (section 3.5).
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Axis(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """What an H-Tree is built by.
+    """The parameters of an H-Tree.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""What the three matchers of HTREE share: a list of subscriptions, an index beside it, and searches."""
+"""The row storage and search driver shared by the three HTREE matchers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Rows(NamedTuple):
 
 
 class RangeCore(ABC):
-    """Rows with ranges, and who matches; rows are known by their numbers."""
+    """Base class of the structures that match events against numbered rows of ranges."""
 
     def __init__(self) -> None:
         none = np.zeros(0)

@@ -1,4 +1,4 @@
-"""Kernels over conjunctions of ranges: the test of one, the scan of Simple, and a copy in a new order.
+"""Kernels over conjunctions of ranges: test one row, scan all rows, reorder rows.
 
 `rows` is ``(int64[n + 1] stops, integer[p] attribute, T[p] lo, T[p] hi)``, the fields of `ranges.Ranges`;
 `values` is T[events, attributes]. Each kernel has its plain twin in `htree/reference.py`.

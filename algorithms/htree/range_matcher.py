@@ -1,4 +1,4 @@
-"""`interface.Matcher` around a `RangeCore`: subscriptions are boxes (`riabov.boxes`), ranges their sides."""
+"""Adapt a `RangeCore` to `interface.Matcher`; ranges are the sides of boxes (`riabov.boxes`)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 
 class RangeMatcher(RowMatcher):
-    """For subscriptions that are boxes; a subscription of several boxes has several rows.
+    """Matches subscriptions that convert to boxes, with one row per box.
 
     Parameters
     ----------

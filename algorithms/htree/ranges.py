@@ -1,7 +1,6 @@
-"""Conjunctions of closed ranges, in columns: what all matchers of HTREE store and verify candidates by.
+"""Columnar storage for conjunctions of closed ranges (HTREE section 2), used to verify candidates.
 
-A range is "a low value and a high value" (HTREE section 2), and a subscription's content is the list of its
-ranges, one after the other. Values may be of any type of numbers; the paper has two doubles per range.
+A subscription's ranges are contiguous. Bounds may have any numeric type; the paper uses doubles.
 """
 
 from __future__ import annotations
@@ -79,7 +78,7 @@ def grown(array: Any, length: int) -> Any:
 
 
 class Store:
-    """The list of subscriptions: rows that can be appended and marked as gone.
+    """Rows of ranges that can be appended and marked as deleted.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""What the kernels of HTREE's matchers must do, plainly: each rule as the paper words it."""
+"""Reference implementations of the HTREE kernels, following the paper literally."""
 
 from __future__ import annotations
 

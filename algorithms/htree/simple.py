@@ -1,8 +1,7 @@
-"""Simple: an event is compared with all subscriptions, one after the other.
+"""Simple: a linear scan of all subscriptions (HTREE section 5.1).
 
-Source: HTREE section 5.1 (D-27): attributes have numbers, so that a range is compared with its value at once;
-the first range that does not hold ends a subscription. Cost: one test or a few for each (event,
-subscription), in the order of memory. Nothing but the content is stored. Limits: the language of boxes.
+Values are looked up by attribute number, and a subscription is abandoned at its first failing range. There
+is no index. Supports only boxes (`riabov.boxes`).
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class SimpleCore(RangeCore):
 
 
 class Simple(RangeMatcher):
-    """See the module; implements `interface.Matcher`."""
+    """The linear scan as an `interface.Matcher`."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA) -> None:
         super().__init__("simple", SimpleCore, schema)

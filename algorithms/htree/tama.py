@@ -1,19 +1,17 @@
-"""Tama: ranges in pieces on 13 levels of ever finer cells, whose satisfied ones are counted per subscription.
+"""Tama: counting over ranges decomposed into 13 levels of successively finer cells.
 
-Source: HTREE section 5.1 (D-27), which calls it "an approximate matching and forwarding engine" and does not
-give its rules, so these are ours: a range, rounded outwards to the cells of level 13, is made up of the
-fewest cells of levels 0 to 13, and the subscription's number stands in the list of each ("at least nine
-times" at width 0.1). An event's value lies in one cell of each level; all lists of these cells are counted,
-and a subscription with as many counts as ranges is a candidate. The table by attribute and level is the
-paper's; instead of a hash map the last layer is an array by cell, which is faster and has no collisions.
+HTREE section 5.1 uses Tama as a baseline without specifying it, so the details are ours. A range is rounded
+outwards to level-13 cells and covered by the fewest cells of levels 0 to 13, each of which lists the
+subscription. A value lies in one cell per level. The entries of those lists are counted, and a subscription
+with one hit per range is a candidate. The last layer is an array rather than the paper's hash map, which is
+faster and has no collisions.
 
-Rounding makes candidates that do not match. As a matcher of this project Tama compares its candidates with
-their ranges, so that its answers are exact; `TamaCore.seen` has how many were wrong (HTREE figures report
-it).
+Rounding causes false positives. This implementation verifies candidates, so its results are exact;
+`TamaCore.seen` counts the false positives for the paper's figures.
 
-Cost. Search: one count per satisfied range, and one look at every subscription's counter. Insertion and
-deletion: one list per piece, about ten per range; deletion searches them. An attribute takes 131 KB of heads.
-Limits: the language of boxes, and 65,534 ranges a subscription, which exceeds the project's limits.
+A search costs one increment per satisfied range plus a scan of all counters. Insertion appends to about ten
+lists per range, and deletion searches them. List heads take 131 KB per attribute. Supports only boxes
+(`riabov.boxes`) of up to 65,534 ranges.
 """
 
 from __future__ import annotations
@@ -155,7 +153,7 @@ class TamaCore(RangeCore):
 
 
 class Tama(RangeMatcher):
-    """See the module; implements `interface.Matcher`."""
+    """Tama as an `interface.Matcher`."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA) -> None:
         super().__init__("tama", TamaCore, schema)

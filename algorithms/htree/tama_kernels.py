@@ -1,4 +1,4 @@
-"""Kernels of Tama: pieces of ranges on levels of ever finer cells, and counting.
+"""Tama kernels: range decomposition and counting.
 
 Level v divides a domain into 2^v cells; cell i of it is node 2^v + i, so that node 1 is the whole domain and
 the cells of the last level are the nodes from LEAVES on. Node x of attribute a is list ``a * 2 * LEAVES +

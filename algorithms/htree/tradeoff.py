@@ -1,7 +1,7 @@
-"""HTREE section 3.5: how many cells, by the tradeoff of time and space, and what filtering leaves.
+"""The time-space tradeoff that sets an H-Tree's cell count (HTREE section 3.5).
 
-(6) as printed has "3/l" where the least filtration is 3/L. (8) then reduces to
-sqrt(L R) (alpha/beta)^(1/(2l)), so that at equal weights the number of indexed attributes does not matter.
+Formula 6 misprints 3/L as 3/l. Corrected, formula 8 reduces to sqrt(L R) (alpha/beta)^(1/(2l)), which is
+independent of the number of indexed attributes when the weights are equal.
 """
 
 from __future__ import annotations

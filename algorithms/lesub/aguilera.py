@@ -1,17 +1,15 @@
 """Aguilera et al.'s tree (Gryphon's matcher), with don't-care edges.
 
-Idea (LESUB, section "Matching algorithms", after Aguilera, Strom, Sturman, Astley, Chandra, PODC 1999): a
-node is a test of an attribute: which value it has, with an edge for each value that a predicate names; or
-whether one other comparison holds, with one edge. Each node has a don't-care edge besides, to the next test
-of those subscriptions that do not ask. A subscription is the one path of its predicates, in a fixed order of
-tests (attributes, equality first, then comparisons by operator and constant), and ends in a leaf; an event
-follows all edges whose tests it passes, and all don't-care edges.
+From LESUB, "Matching algorithms", after Aguilera, Strom, Sturman, Astley and Chandra (PODC 1999). A node
+tests an attribute, either for equality, with one edge per constant, or for one other comparison, with a
+single edge. A don't-care edge leads to the subscriptions that skip the test. Each subscription is one
+root-to-leaf path, with tests ordered by attribute, operator (equality first) and constant. An event follows
+every edge it satisfies and every don't-care edge.
 
-Cost: the nodes visited, fewer than there are subscriptions when they are equalities. Each comparison with
-another constant is a node of its own, though, which every event that comes to its attribute visits, and which
-insertion passes one by one: many distinct constants of ``< <= >= > !=`` are slow. Space: at most a node for
-each predicate, and a leaf for each subscription. Insertion adds a path; deletion unmarks its end, and the
-tree is built anew when more is deleted than is there.
+Search is sublinear for equalities. Each distinct constant of ``< <= >= > !=`` adds a node that searches and
+insertions traverse in sequence, so many such constants are slow. Space is at most one node per predicate
+and one leaf per subscription. Deletion is lazy: the tree is rebuilt when deleted entries outnumber live
+ones.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ _TEST_DTYPES = (np.int32, np.int8, np.float64, np.int32, np.int32)
 
 
 class Aguilera:
-    """See the module; implements `conjunctions.Core`.
+    """The Gryphon tree as a `conjunctions.Core`.
 
     Attributes
     ----------

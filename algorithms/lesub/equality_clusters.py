@@ -1,9 +1,7 @@
-"""Equality clusters: conjunctions by the attributes of their equalities, then by the constants.
+"""Group conjunctions by their equality attributes, then by constants (LESUB, equality preferred).
 
-Source: LESUB, equality preferred algorithm. All conjunctions with equalities on the same attributes, the
-cluster's *schema*, stand in one cluster; a conjunction stands in one cluster only. For an event, each cluster
-whose schema the event has all of is looked up once, with the event's values; what is found there has all its
-equalities satisfied.
+Each conjunction belongs to one cluster, whose *schema* is its set of equality attributes. An event needs
+one hash lookup per schema that it covers, which yields the conjunctions with all equalities satisfied.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ NO_KEY = -1
 
 
 class Split(NamedTuple):
-    """Conjunctions, divided.
+    """Conjunctions split into their equalities and their other predicates.
 
     Attributes
     ----------
@@ -63,7 +61,7 @@ def conjunctions_at(catalogue: Conjunctions, is_kept: npt.NDArray[np.bool_]) -> 
 
 
 class EqualityClusters:
-    """Conjunctions, by number, under their equalities.
+    """A hash index of conjunction ids by their equalities.
 
     Attributes
     ----------

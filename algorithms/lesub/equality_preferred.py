@@ -26,7 +26,7 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 
 
 class EqualityPreferred:
-    """A `conjunctions.Core`.
+    """The equality preferred algorithm as a `conjunctions.Core`.
 
     Attributes
     ----------

@@ -20,7 +20,7 @@ from pubsub_cluster.language.arrays import F8, I8
 
 
 class FairPredicate:
-    """A `conjunctions.Core`.
+    """The fair predicate algorithm as a `conjunctions.Core`.
 
     Attributes
     ----------

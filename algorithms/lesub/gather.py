@@ -1,4 +1,4 @@
-"""Searches that fill an array of places, which grows when it is full."""
+"""Run a search kernel, growing its output buffer whenever it fills."""
 
 from __future__ import annotations
 

@@ -1,15 +1,12 @@
 """Gough and Smith's tree: each event follows one path from the root to a leaf.
 
-Idea (LESUB, section "Matching algorithms", after Gough and Smith, ACSC 1995): a level of the tree looks at
-one attribute. The edges of a node are the ranges between all constants that its subscriptions have on the
-attribute, and one for "no value, or a value that no predicate takes"; under each stand the subscriptions that
-may still match, those without a predicate on the attribute under every one of them. A leaf is a set of
-matches, so no predicate is evaluated twice and nothing is counted.
+From LESUB, "Matching algorithms", after Gough and Smith (ACSC 1995). Each level tests one attribute. A node
+has an edge for each interval between its subscriptions' constants, and one for absent or uncovered values.
+Each child holds the subscriptions that can still match, so a leaf is the result.
 
-Cost: a binary search per attribute. Limits: subscriptions without a predicate on an attribute are there once
-for each edge, so space explodes with the number of attributes that are left out, and the tree is refused
-beyond `NODES_MAX` nodes or `HELD_MAX` subscriptions held by the nodes of a level. It cannot be changed: each
-insertion and deletion builds it anew.
+A search costs one binary search per attribute. Subscriptions that ignore an attribute are copied under
+every edge, so space grows exponentially. Building fails beyond `NODES_MAX` nodes or `HELD_MAX` subscription
+copies per level. Every insertion or deletion rebuilds the tree.
 """
 
 from __future__ import annotations
@@ -71,7 +68,7 @@ class Tree(NamedTuple):
 
 
 class Gough:
-    """See the module; implements `conjunctions.Core`.
+    """Gough and Smith's tree as a `conjunctions.Core`.
 
     Parameters
     ----------
@@ -137,7 +134,7 @@ def _ranges(start: I8, size: I8) -> I8:
 
 
 class _Level(NamedTuple):
-    """What a level's nodes become: arrays of `Tree`, without the offsets of other levels."""
+    """One level's part of the `Tree` arrays, with offsets local to the level."""
 
     other: I4
     stops: I8

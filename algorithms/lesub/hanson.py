@@ -1,17 +1,14 @@
-"""Hanson's matcher: each subscription is found by its most selective predicate, and the others are evaluated.
+"""Hanson's matcher: index each subscription by its most selective predicate, then check the rest.
 
-Idea (LESUB, section "Matching algorithms", after Hanson, Chaabouni, Kim, Wang, SIGMOD 1990): for each
-attribute there is an interval binary search tree (`hanson_kernels`); a subscription stands in one of them,
-with the interval that its predicates on that attribute make. A value's path through the tree gives those
-whose interval holds it, and these are evaluated predicate by predicate up to the first that fails.
+From LESUB, "Matching algorithms", after Hanson, Chaabouni, Kim and Wang (SIGMOD 1990). Each attribute has
+an interval binary search tree (`hanson_kernels`), and each subscription is stored in one of them. A
+stabbing query yields the candidates, which are evaluated up to their first failing predicate.
 
-How selective an interval is, is guessed from the constants of the catalogue: the share of the attribute's
-distinct constants that are inside. With ``index="least selective"`` the worst one is taken: what happens to
-whoever does not know (LESUB).
+Selectivity is estimated as the fraction of the attribute's distinct constants inside the interval.
+``index="least selective"`` picks the worst interval instead, to show the cost of a bad choice.
 
-Cost: a search of the tree (binary logarithm of its keys) for each attribute that an event has, and the
-candidates. Insertion and deletion are logarithmic in the number of keys, apart from what a rotation has to
-move. Keys that no interval has any more stay until more is deleted than is there; then all is built anew.
+A search costs O(log keys) per event attribute, plus the candidates. Updates cost O(log keys) plus the marks
+moved by rotations. Unused keys remain until deleted entries outnumber live ones, which triggers a rebuild.
 """
 
 from __future__ import annotations
@@ -32,7 +29,7 @@ Index: TypeAlias = Literal["most selective", "least selective"]
 
 
 class Hanson:
-    """See the module; implements `conjunctions.Core`.
+    """Hanson's matcher as a `conjunctions.Core`.
 
     Parameters
     ----------

@@ -1,11 +1,10 @@
-"""Kernels of Hanson's interval binary search trees: AVL trees over the ends of intervals, with marks.
+"""Kernels of Hanson's interval binary search trees: AVL trees over interval endpoints.
 
-A node has three lists of marks: of the intervals that hold everything below its key that a search may bring
-there, everything above it likewise, and its key. An interval is marked only where it is not marked further
-up, so the lists on the path of a search are disjoint, and together they are the intervals that hold the
-value. A mark is in two lists, its node's and its interval's, both doubly linked: so it can be taken out from
-either side. All is in arrays; -1 is none. Source: Hanson, Chaabouni, Kim, Wang, "A Predicate Matching
-Algorithm for Database Rule Systems", SIGMOD 1990. Rotations leave marks where an insertion would put them.
+A node has three lists of marks, for the intervals that cover its left subtree's range, its right subtree's
+range and its key. An interval is marked only if no ancestor's mark covers it, so the lists on a search path
+partition the intervals containing the value. Rotations preserve this. Each mark is doubly linked into both
+its node's and its interval's list; -1 is null. Source: Hanson, Chaabouni, Kim, Wang, "A Predicate Matching
+Algorithm for Database Rule Systems", SIGMOD 1990.
 
 All trees of a matcher are a `forest`, (keys, links, heads, marks, own, seen, sizes):
 

@@ -1,6 +1,6 @@
-"""Predicates as closed intervals of doubles: ``< c`` ends at the double before c.
+"""Predicates as closed intervals of doubles.
 
-So an interval is two numbers and no flags, and "up to the end" is "below the next double".
+``< c`` ends at the double just before c, so intervals need no open/closed flags.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 
 
 class Intervals(NamedTuple):
-    """Where predicates hold.
+    """The intervals in which predicates hold.
 
     Attributes
     ----------

@@ -1,16 +1,13 @@
 """NEON's tables of operations and predicates.
 
-Idea (LESUB, section "Matching algorithms", after New Era of Networks' rules engine): a relational table has
-all predicates of all subscriptions, each as often as it occurs: subscription, event type, attribute,
-comparison, value. A table of operations says which (event type, attribute, comparison) there are, and an
-index on these three leads from an operation to its predicates. For an event, the operations of its type are
-read; all predicates of an operation are evaluated with the event's value; a third table counts those that
-hold for each subscription. Here an index is a chain of rows, so insertion appends.
+From LESUB, "Matching algorithms", after New Era of Networks' rules engine. One table has a row per
+predicate occurrence: subscription, event type, attribute, comparison and value. A second lists the distinct
+operations (event type, attribute, comparison), each with a linked list of its rows. An event evaluates all
+predicates of its type's operations, and a third table counts hits per subscription. As in LESUB's
+extension, an operation may compare two attributes.
 
-An operation may compare with another attribute in place of a constant: LESUB's extension.
-
-Cost: every predicate on an attribute that the event has. Deletion marks; the tables are built anew when more
-is deleted than is there.
+A search evaluates every predicate on the event's attributes. Deletion is lazy: the tables are rebuilt when
+deleted entries outnumber live ones.
 """
 
 from __future__ import annotations
@@ -31,7 +28,7 @@ _OPERATION_DTYPES = (np.int32, np.int32, np.int8, np.int32, np.int32)
 
 
 class Neon:
-    """See the module; implements `conjunctions.Core`, and takes more than that asks for.
+    """NEON as a `conjunctions.Core`, plus event types and attribute-to-attribute comparisons.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Nonequality quarantining: equality clusters first; what they give is checked predicate by predicate.
+"""Nonequality quarantining: look up equality clusters, then check each candidate directly.
 
 Source: LESUB, "nonequality quarantining approach". Clusters (`equality_clusters`) give the conjunctions whose
 equalities are satisfied, and the other predicates of each are evaluated there and then, up to the first that
@@ -28,7 +28,7 @@ from pubsub_cluster.language.arrays import F8, I8
 
 
 class Quarantining:
-    """A `conjunctions.Core`.
+    """Nonequality quarantining as a `conjunctions.Core`.
 
     Attributes
     ----------

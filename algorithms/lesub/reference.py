@@ -1,4 +1,4 @@
-"""The kernels of LESUB's matchers once more, with the same signatures, plainly."""
+"""Reference implementations of `counting_kernels`, with the same signatures."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Conjunctions that come and go, in columns that grow: what the trees of LESUB keep beside their nodes.
+"""Growable columnar storage for the conjunctions in LESUB's trees.
 
-A conjunction is known by its place, which it keeps until whoever owns the store makes a new one of what is
-`live`; a deletion only marks it. So a matcher that unlinks lazily stays right (it drops what is not live from
-its answer), and its cost of deleting is constant on average if it starts anew when the store `is_wasteful`.
+A conjunction keeps its position, and deletion only marks it. Matchers filter deleted entries from their
+results and rebuild from `live` once the store `is_wasteful`, which makes deletion amortised O(1).
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ def grown(array: Array, size: int, fill: float = 0) -> Array:
 
 
 class Store:
-    """Conjunctions by place.
+    """Conjunctions indexed by position.
 
     Parameters
     ----------

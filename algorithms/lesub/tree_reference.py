@@ -1,4 +1,4 @@
-"""The searches of `tree_kernels` and `hanson_kernels` once more, with the same signatures, plainly."""
+"""Reference implementations of the searches in `tree_kernels` and `hanson_kernels`."""
 
 from __future__ import annotations
 

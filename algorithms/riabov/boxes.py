@@ -1,11 +1,9 @@
-"""Subscriptions as boxes: the language of trees over space (RIABOV section 1).
+"""Convert subscriptions to boxes, the input of the spatial matchers (RIABOV section 1).
 
-A subscription is a conjunction of ranges of numbers, sets of numbers, texts and booleans, and equalities;
-or a disjunction of such, which becomes several boxes (RIABOV-10). Events are points
-(`algorithms.dimensions`); an event without a value lies at minus infinity, below all numbers. A predicate's
-open end is the double next to it, so that boxes are closed on both sides. (The paper's are open below; the
-same boxes, as "computers can handle only inherently finite and discrete attribute values".) A dimension that
-a subscription says nothing of has no ends.
+A box is a conjunction of ranges and equalities; sets and disjunctions become several boxes (RIABOV-10).
+Events are points (`algorithms.dimensions`), with absent values at minus infinity. An open bound becomes the
+adjacent double, so boxes are closed; over discrete values this equals the paper's half-open form. An
+unconstrained dimension is unbounded.
 """
 
 from __future__ import annotations

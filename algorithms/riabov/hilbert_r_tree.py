@@ -1,14 +1,11 @@
 """Hilbert-packed R-tree: boxes along a space-filling curve (Kamel and Faloutsos; RIABOV section 3.1).
 
-Idea. The centres of the boxes are sorted along a Hilbert curve; each M that follow each other become a leaf
-node, each M nodes their parent, up to the root: bottom-up, where the S-tree goes top-down. Centres are taken
-to a lattice of equally many steps in each dimension, between the outermost finite ends of all boxes
-(`packed_tree.bounded`), with `KEY_BITS` bits over all dimensions; of more dimensions than that the first
-ones count. The curve is Skilling's (2004).
+Boxes are sorted by the position of their centres on a Hilbert curve (Skilling 2004), then packed bottom-up,
+M per node. Centres are quantised between the outermost finite bounds (`packed_tree.bounded`) to `KEY_BITS`
+bits in total; dimensions beyond that number are ignored.
 
-Cost. Packing sorts once. A search is that of any R-tree; neighbours on the curve are near in space, but
-their bounding boxes are not chosen, so that they overlap more than the S-tree's. Limits: the language of
-`algorithms.boxes`. Changes: `packed_tree.Forest`.
+Packing takes one sort. Bounding boxes are not optimised, so they overlap more than the S-tree's. Supports
+only boxes (`boxes`); `packed_tree.Forest` handles updates.
 """
 
 from __future__ import annotations
@@ -113,14 +110,7 @@ def pack(lo: Any, hi: Any, branch: int = BRANCH) -> Tree:
 
 
 class HilbertRTree(BoxMatcher):
-    """See the module; implements `interface.Matcher`.
-
-    Parameters
-    ----------
-    schema : Schema
-    branch : int
-        M.
-    """
+    """A Hilbert-packed R-tree with fan-out `branch` (the paper's M) as an `interface.Matcher`."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, branch: int = BRANCH) -> None:
         super().__init__("hilbert-r-tree", partial(pack, branch=branch), schema)

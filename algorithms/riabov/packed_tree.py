@@ -1,13 +1,11 @@
-"""Trees that are packed once, as arrays; and a forest of them, which takes insertions and deletions.
+"""Static trees packed into arrays, and a forest of them that supports updates.
 
-A packed tree is laid out for search: the children of a node stand next to each other, and so do the boxes of
-a leaf node, column by column, so that a node is tested without a branch per child. S-tree and Hilbert-packed
-R-tree differ in the order of boxes and in the nodes over them, and in nothing else.
+A node's children, and a leaf's boxes, are contiguous and columnar, so a node is tested without a branch per
+child. The S-tree and the Hilbert R-tree differ only in how they are packed.
 
-Neither paper says how a packed tree changes. Ours is the logarithmic method (Bentley and Saxe 1980): new
-boxes wait in a buffer, which is a node of its own; when it is full it is packed, together with all trees
-that are no larger, so that there are O(log n) trees and a box is packed O(log n) times. A deleted box is
-emptied in place; a tree of which half the boxes are gone is packed anew.
+Neither paper covers updates, so we use the logarithmic method (Bentley and Saxe 1980). New boxes go to a
+one-node buffer. A full buffer is packed together with all trees that are no larger, which gives O(log n)
+trees and O(log n) repackings per box. Deletion empties a box in place, and a half-empty tree is repacked.
 """
 
 from __future__ import annotations
@@ -61,12 +59,7 @@ Packer: TypeAlias = Callable[[Any, Any], Tree]
 
 
 class Searcher:
-    """Search in one tree, with memory that is kept between calls.
-
-    Parameters
-    ----------
-    tree : Tree
-    """
+    """Searches one tree, reusing its buffers between calls."""
 
     def __init__(self, tree: Tree) -> None:
         self.tree = tree
@@ -150,7 +143,7 @@ def bounded(lo: F8, hi: F8) -> tuple[F8, F8]:
 
 
 class _Member:
-    """One tree of a forest, and whose boxes it has."""
+    """One tree of a forest, with the owners of its boxes."""
 
     def __init__(self, tree: Tree, handle: I8) -> None:
         self.searcher = Searcher(tree)

@@ -1,4 +1,4 @@
-"""The kernel of `tree_kernels` once more, and the sweep of the S-tree's packing, plainly."""
+"""Reference implementations of the tree search and of the S-tree's split sweep."""
 
 from __future__ import annotations
 

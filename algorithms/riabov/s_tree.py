@@ -1,13 +1,11 @@
 """S-tree: an unbalanced tree of boxes, packed top-down (Aggarwal et al. 1999; RIABOV section 3).
 
-Idea. An event is a point, a subscription a box; a search goes down from the root, into every child whose
-bounding box holds the point. How boxes are packed: `algorithms.riabov.s_tree_packing`.
-Open ends count as the outermost finite ends of all boxes (`packed_tree.bounded`). The paper says nothing of
-changes: `packed_tree.Forest` does.
+An event is a point and a subscription a box. A search descends into every child whose bounding box contains
+the point. For packing (`s_tree_packing`), infinite bounds are clamped to the outermost finite ones.
+`packed_tree.Forest` adds updates, which the paper does not cover.
 
-Cost. A search opens few nodes if few boxes hold a point and boxes are small in all dimensions; with open
-sides or many dimensions bounding boxes overlap, and it comes down to a scan. Limits: the language of
-`algorithms.boxes`.
+Search is fast when boxes are small in all dimensions. With unbounded sides or many dimensions, bounding
+boxes overlap and it degrades to a scan. Supports only boxes (`boxes`).
 """
 
 from __future__ import annotations
@@ -40,7 +38,7 @@ def pack(lo: Any, hi: Any, branch: int = BRANCH, skew: float = SKEW, bottom_up: 
 
 
 class STree(BoxMatcher):
-    """See the module; implements `interface.Matcher`.
+    """An S-tree as an `interface.Matcher`.
 
     Parameters
     ----------

@@ -1,20 +1,17 @@
 """Packing boxes into an S-tree: an unbalanced tree of bounding boxes (RIABOV section 3).
 
-The packing has two stages:
+1. Binarisation (3.1). Boxes are split recursively until at most M remain. They are sorted by centre along
+   the longest side of their bounding box. Split points between the fractions p and 1 - p are tried in
+   steps of M, minimising total volume, then perimeter.
+2. Compression (3.2). Breadth first, a node absorbs its non-leaf child with the most boxes until it has M
+   children or only leaves.
 
-1. Binarisation (3.1). Boxes are divided in two until at most M are left, a leaf node: sorted by their
-   centres on the longest side of the bounding box, at the place where the two bounding boxes have the least
-   volume together, of places between p and 1 - p of all, M apart; ties have the least perimeter.
-2. Compression (3.2). Breadth first from the root, a node takes the place of its child with most boxes, as
-   long as it has fewer than M children and one that is no leaf node.
+The paper first collapses every subtree of up to M leaves. That creates children with more than two
+children, and compression then violates one of the paper's invariants (at most M children; full nodes above
+the penultimate level). So this step runs only with `bottom_up`, and such children are then not absorbed.
 
-The paper first collapses everything below each node of up to M leaf nodes. Then a child may have more than
-two children; whether the second step collapses such a child or not, it breaks a promise of the text (at most
-M children, or inner nodes above the penultimate ones full). So this step is off unless it is asked for
-(`bottom_up`), and such children are left alone then.
-
-Where no whole number is within both bounds, as for p = 1/2 and odd numbers, the middle is taken. Packing
-sorts about log(n) times.
+If no split point lies within the bounds (p = 1/2 with an odd count), the middle is used. Packing sorts
+about log(n) times.
 """
 
 from __future__ import annotations
@@ -37,7 +34,7 @@ NONE = -1
 
 
 class BinaryTree(NamedTuple):
-    """What binarisation gives; node 0 is the root, parents come before their children.
+    """The result of binarisation. Node 0 is the root, and parents precede their children.
 
     Attributes
     ----------
@@ -56,7 +53,7 @@ class BinaryTree(NamedTuple):
 
 
 class PackedNodes(NamedTuple):
-    """The nodes of a packed tree, breadth first, so that the children of a node stand together.
+    """The nodes of a packed tree in breadth-first order, so that siblings are contiguous.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""A matcher over boxes in a forest of packed trees: all of `interface.Matcher` but the packing."""
+"""An `interface.Matcher` over a forest of packed trees, parameterised by the packing algorithm."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 
 class BoxMatcher(RowMatcher):
-    """For subscriptions that are boxes (`boxes.reason_against`).
+    """Matches subscriptions that convert to boxes (see `boxes.reason_against`).
 
     Parameters
     ----------

@@ -1,7 +1,4 @@
-"""The kernel of packed trees: search for the boxes that hold a point.
-
-A tree is `packed_tree.Tree`, arrays only. The plain twin is in `reference`.
-"""
+"""The point query kernel for `packed_tree.Tree`. Its reference implementation is in `reference`."""
 
 from __future__ import annotations
 

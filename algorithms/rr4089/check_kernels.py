@@ -1,10 +1,9 @@
-"""Kernels of the second phase: candidate clusters of an event, and who matches in them (RR-4089 section 2.2).
+"""Second-phase kernels: find an event's candidate clusters and check them (RR-4089 section 2.2).
 
-The loop over a cluster is written out for up to `SPECIAL_MAX` predicates left, since their tests are then one
-expression; `_loop` and `_holds` make these loops, the compiler copies each into its caller. A block of
-`UNFOLD` entries fills a cache line of a column; with prefetch, after each block the lines `LOOKAHEAD` entries
-ahead are asked for, of the first `columns` columns. Errata of the printed code: ``[j]`` for ``[k]``, no
-look-up in the bit vector, and the prefetch within the inner loop.
+The cluster loop is specialised, by inlining `_loop` and `_holds`, for up to `SPECIAL_MAX` residual
+predicates. A block of `UNFOLD` entries fills one cache line of a column. After each block, the first
+`columns` columns are prefetched `LOOKAHEAD` entries ahead. The report's listing has three errors, corrected
+here: ``[j]`` for ``[k]``, a missing bit vector lookup, and the prefetch inside the inner loop.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Kernels of clusters: where subscriptions lie, and how they come, move and go (RR-4089 sections 2.2, 3.1).
+"""Kernels that insert, move and remove clustered subscriptions (RR-4089 sections 2.2 and 3.1).
 
-A *subscription* here is a conjunction, by number. Its *access* is a conjunction of some of its equality
-predicates, of a *table* (a set of attributes); table `NONE` has the empty access, of those without equality,
-table `SINGLE` all accesses of one predicate, which the first phase finds anyway. An access has a chain of
-clusters that differ in the number of predicates left to check. A cluster lies in one piece of `words`: a
-column of predicate numbers for each predicate left, equalities first, then the line of subscriptions.
+A *subscription* here is a conjunction id. Its *access* predicate is the conjunction of its equalities on
+the attributes of a *table*. Table `NONE` holds subscriptions without equalities, and table `SINGLE` all
+one-predicate accesses, which the first phase already finds. Each access has a chain of clusters, one per
+number of residual predicates. A cluster is one block of `words`: a column of predicate ids per residual
+predicate, equalities first, then a column of subscription ids.
 
-Kernels that may run out of room check it first: they stop with nothing done and return how far they came.
-Each has its plain twin in `reference`.
+Kernels check capacity before each change and return how far they got, so the caller can grow the arrays and
+resume. Reference implementations are in `reference`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ BETTER = 1.0 - 1e-9
 
 
 class Held(NamedTuple):
-    """What kernels read and change.
+    """The arrays that the cluster kernels read and update.
 
     Attributes
     ----------

@@ -1,7 +1,6 @@
-"""Subscriptions in clusters behind tables: the arrays of `cluster_kernels`, and what changes them.
+"""Allocate, grow and update the arrays of `cluster_kernels` (RR-4089 sections 2.2 and 3.1).
 
-Source: RR-4089 sections 2.2, 3.1. Cost: an insertion looks at each table that is looked up for each event;
-moving copies the references of one subscription.
+An insertion considers every active table. A move copies one subscription's predicate references.
 """
 
 from __future__ import annotations

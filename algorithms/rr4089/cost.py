@@ -1,4 +1,4 @@
-"""What matching costs under a clustering, and its bytes (RR-4089 section 3.1: D-04, D-05)."""
+"""The time and space cost model of a clustering (RR-4089 sections 3.1.1 and 3.1.2)."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 
 class Costs(NamedTuple):
-    """The constants of the cost model, in checks of a subscription.
+    """Cost model constants, in units of one subscription check.
 
-    The paper gives no values. These are ours, by the lines of memory that each step reads; what the steps
-    cost here is measured by ``rr4089-kernels``.
+    The report gives no values. Ours reflect the cache lines that each step reads; the experiment
+    ``rr4089-kernels`` measures the actual costs.
 
     Attributes
     ----------

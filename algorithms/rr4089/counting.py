@@ -1,8 +1,7 @@
-"""Counting: each satisfied predicate adds a hit to its subscriptions; who has all hits matches.
+"""Counting, the report's baseline (RR-4089 section 5).
 
-Source: RR-4089 section 5 (D-14), the algorithm that the report compares with. No clustering. Cost: a hit per
-satisfied predicate and subscription with it, and clearing the hits of all; hits are bytes, so that a
-subscription has at most 255 predicates.
+Each satisfied predicate adds a hit to its subscriptions, and a subscription matches when its hits equal its
+size. Every event also clears all counters. They are bytes, which limits a subscription to 255 predicates.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ PREDICATES_MAX = 255
 
 
 class Counting(TwoPhase):
-    """See the module."""
+    """The counting algorithm as a `conjunctions.Core`."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""The second phase of counting: hits of subscriptions (RR-4089 section 5); plainly in `reference`."""
+"""The second-phase kernel of counting (RR-4089 section 5). See `reference` for a NumPy version."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-"""Dynamic: tables come and go with subscriptions and statistics.
+"""Dynamic clustering: create and drop tables as the workload changes (RR-4089 section 4).
 
-Source: RR-4089 section 4 (D-09 to D-13). After each change, phase 1 moves the subscriptions of clusters whose
-benefit margin BM = nu * size reaches `margin_max` to better tables, and removes tables of fewer than
-`benefit_min`; phase 2 creates the table with the greatest reparation power, the number of subscriptions of
-clusters still too high that would move to it, while one has `power_min`.
+After each change, phase 1 redistributes clusters whose benefit margin BM = nu * size reaches `margin_max`,
+and drops tables with fewer than `benefit_min` subscriptions. Phase 2 repeatedly creates the table with the
+greatest reparation power, while that is at least `power_min`. This is the number of subscriptions that
+would move to it from clusters still over the margin.
 
-Readings: to be counted a move must lower nu, not keep it, or tables would be made to which nobody moves;
-single equality predicates are never removed; clusters are gone through again only when tables or statistics
-have changed, since an insertion chooses the best table anyway: so nobody is moved twice in vain.
+Where the report is ambiguous: a move must strictly lower nu, or empty tables would be created.
+Single-equality accesses are never removed. Clusters are revisited only when tables or statistics change,
+because insertion already picks the best table.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ NOBODY = np.zeros(0, np.int32)
 
 
 class Thresholds(NamedTuple):
-    """The report gives no values; these suit domains of some tens of values.
+    """Maintenance thresholds. The report gives none; these suit domains of tens of values.
 
     Attributes
     ----------
@@ -50,7 +50,7 @@ THRESHOLDS = Thresholds()
 
 
 class Done(NamedTuple):
-    """What maintenance has done so far.
+    """A record of the maintenance performed so far.
 
     Attributes
     ----------
@@ -66,7 +66,7 @@ class Done(NamedTuple):
 
 
 class Dynamic(Clustered):
-    """See the module.
+    """Clustering that adapts its tables after every change.
 
     Parameters
     ----------

@@ -1,8 +1,7 @@
-"""Propagation: each subscription hangs off one of its equality predicates, the least probable one.
+"""Propagation: index each subscription by its most selective equality (RR-4089 sections 2.2 and 6).
 
-Source: RR-4089 sections 2.2 and 6; without prefetch and with. The access predicates are those that the first
-phase finds anyway; those without equality are always checked (D-02; the report does not say). Cost: an event
-checks the clusters of the equality predicates that it satisfies, one per attribute at most.
+An event checks the clusters of the equalities it satisfies, at most one per attribute, with optional
+prefetching. Subscriptions without an equality, which the report does not cover, are always checked.
 """
 
 from __future__ import annotations
@@ -16,13 +15,7 @@ PREFETCHED = 3
 
 
 class Propagation(Clustered):
-    """See the module.
-
-    Parameters
-    ----------
-    columns : int
-        That are prefetched.
-    """
+    """Single-equality clustering that prefetches the first `columns` columns."""
 
     def __init__(self, columns: int = 0) -> None:
         super().__init__(columns)

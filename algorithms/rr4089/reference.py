@@ -1,4 +1,4 @@
-"""The kernels of RR-4089's matchers once more, plainly: what they must do, in NumPy and Python."""
+"""Reference implementations of the RR-4089 kernels in NumPy and Python."""
 
 from __future__ import annotations
 

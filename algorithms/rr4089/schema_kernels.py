@@ -1,10 +1,10 @@
-"""Kernels that weigh tables which are not there: what subscriptions would gain there (RR-4089 sections 3, 4).
+"""Kernels that estimate the benefit of candidate tables (RR-4089 sections 3 and 4).
 
-A *schema* is a set of 2 to 4 attributes, a mask of bits; larger ones would save less than one check, where
-values have some tens of equals (RR-4089 example 3.1). `schemas` is
-``(int64[2**n] masks, float64[2**n, 3] sums, int64[1] count)``, hashed, mask 0 free. A subscription adds to
-each schema of which it has all equalities, if it is better off there: what it gains (nu * checking), one, and
-the predicate references that it loses. Plain twins are in `reference`.
+A *schema* is a bit mask of 2 to 4 attributes. With domains of tens of values, larger ones would save less
+than one check (example 3.1). `schemas` is the hash table ``(int64[2**n] masks, float64[2**n, 3] sums,
+int64[1] count)``, where mask 0 is a free slot. For each schema that would lower its cost, a subscription
+adds its gain (nu * checking), 1 and the predicate references saved to `sums`. Reference implementations are
+in `reference`.
 """
 
 from __future__ import annotations

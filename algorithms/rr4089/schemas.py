@@ -1,4 +1,4 @@
-"""Tables that are not there, and what subscriptions would gain in them; see `schema_kernels`."""
+"""Candidate tables and their estimated benefit; see `schema_kernels`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,7 @@ ROOM_LEAST = 1 << 8
 
 
 class Schemas:
-    """Sums over subscriptions, by schema.
-
-    Parameters
-    ----------
-    clusters : Clusters
-    """
+    """Benefit totals per candidate schema, summed over the subscriptions in `clusters`."""
 
     def __init__(self, clusters: Clusters) -> None:
         self._clusters = clusters

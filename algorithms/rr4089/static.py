@@ -1,11 +1,10 @@
-"""Static: tables of several attributes, chosen by the greedy algorithm from a cost model.
+"""Static clustering: choose multi-attribute tables greedily by a cost model (RR-4089 section 3).
 
-Source: RR-4089 section 3 (D-04 to D-08). It begins with the single equality predicates, and adds the table
-with the greatest benefit per unit of space until none has any, or the next would not fit. The report
-recomputes the best instance for each candidate; here each subscription's share in all candidates is kept as a
-sum, and those who move are taken out and in again: the same choice, at the cost of the moves. The number of
-accesses of a candidate is the expected one. Schemas have
-at most four attributes (`schema_kernels`). Later subscriptions go to the best table that is there.
+Starting from single equalities, it adds the table with the greatest benefit per unit of space until none
+helps or the next does not fit. The report recomputes the best instance for each candidate. We reach the
+same choice by updating running totals for only the subscriptions that move. A candidate's number of
+accesses is estimated, and it has at most four attributes (`schema_kernels`). Later insertions use the best
+existing table.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 
 class Static(Clustered):
-    """See the module.
+    """Clustering whose tables are chosen once, at build time.
 
     Parameters
     ----------

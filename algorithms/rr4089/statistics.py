@@ -1,8 +1,7 @@
 """Probabilities that an event satisfies a predicate, and that it has an attribute (nu and mu of RR-4089).
 
-The report has them from "an independent tool". Without a sample of events, the values of an attribute are
-taken to be those of its equality predicates, each as likely, and to be always there. Conjunctions are taken
-to be independent.
+The report leaves these to "an independent tool". Without an event sample, we assume that every attribute is
+present and uniform over its equality constants. Predicates are assumed independent.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ STALE_SHARE = 8
 
 
 class Statistics:
-    """See the module.
+    """Selectivity estimates, optionally from a sample of events.
 
     Attributes
     ----------

@@ -1,7 +1,7 @@
-"""Both phases of RR-4089's algorithm (section 2.2), timed apart, for all its matchers.
+"""The two-phase matching loop shared by the RR-4089 matchers (section 2.2).
 
-First the predicates that an event satisfies, through the index of distinct predicates; these set the bit
-vector. Then the subscriptions of the candidate clusters. Batches go through one phase, then the other.
+Phase one finds the satisfied predicates, which set a bit vector. Phase two checks the candidate
+subscriptions. Each phase processes a whole batch and is timed separately.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PROBED = 4
 
 
 class TwoPhase(ABC):
-    """A `conjunctions.Core`; see the module.
+    """A `conjunctions.Core` whose subclasses provide the second phase.
 
     Attributes
     ----------
@@ -106,7 +106,7 @@ class TwoPhase(ABC):
 
 
 class Clustered(TwoPhase):
-    """Subscriptions in clusters; how they are clustered is for others to say.
+    """A second phase over clusters; subclasses choose the clustering.
 
     Parameters
     ----------

@@ -15,15 +15,15 @@ SLACK = 4
 
 
 class Arena:
-    """See the module.
+    """Growable id lists in one array.
 
     Attributes
     ----------
     slots : int64[lists, 3]
-        Where each list begins, how many ids it has, and room for how many.
+        Offset, length and capacity of each list.
     ids : int32[...]
     top : int64[1]
-        Where what has never been used begins.
+        High-water mark of `ids`.
     """
 
     def __init__(self, lists: int = 0) -> None:

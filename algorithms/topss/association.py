@@ -1,4 +1,4 @@
-"""Which predicates belong to which subscriptions, and counting the hits (TOPSS section 3.3; D-14)."""
+"""Base classes of the predicate-subscription association tables (TOPSS section 3.3)."""
 
 from __future__ import annotations
 

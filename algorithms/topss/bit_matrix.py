@@ -1,9 +1,8 @@
 """Counting over a bit matrix (TOPSS section 3.3).
 
-Idea: a bit per predicate and subscription; 64 subscriptions are looked at at once, and passed over where none
-of them has the predicate. Cost: a word per satisfied predicate and 64 subscriptions, and an addition per
-association; n * m / 8 bytes. Adding a subscription sets bits of its column, deleting clears the column, whose
-bits tell which predicates it had: no second structure is needed. Limit: `association.BYTES_MAX`.
+There is one bit per predicate and subscription (n * m / 8 bytes, up to `association.BYTES_MAX`). Each
+satisfied predicate's row is scanned 64 subscriptions at a time, skipping zero words. A subscription's
+column also lists its predicates, so deletion needs no second structure.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from pubsub_cluster.language.arrays import I4, I8, U1
 
 
 class BitMatrix(Matrix):
-    """See the module."""
+    """An association table with one bit per predicate and subscription."""
 
     def __init__(self) -> None:
         super().__init__(np.uint64, WORD_BITS)

@@ -18,7 +18,7 @@ from pubsub_cluster.language.arrays import I4, I8, U1
 
 
 class ByteMatrix(Matrix):
-    """See the module."""
+    """An association table with one byte per predicate and subscription."""
 
     def __init__(self) -> None:
         super().__init__(np.uint8, 1)

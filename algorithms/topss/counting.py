@@ -1,11 +1,11 @@
-"""The counting algorithm in two phases (TOPSS section 3; D-14): predicates, then subscriptions.
+"""The two-phase counting algorithm (TOPSS section 3).
 
-Idea: the predicates that an event satisfies are bits of a vector; each adds one hit to every subscription
-that has it, and a subscription matches where its hits are as many as its predicates. Both phases are chosen
-apart: `predicate_table` or `ordered_lists`, and `byte_matrix`, `bit_matrix` or `growable_lists`.
+Phase one (`predicate_table` or `ordered_lists`) sets a bit per satisfied predicate. Phase two
+(`byte_matrix`, `bit_matrix` or `growable_lists`) adds a hit to each subscription that uses it, then
+compares every subscription's hits with its size.
 
-Cost: that of the phases, and a comparison per subscription. Limit: hits are counted in a byte, so that a
-conjunction has at most `PREDICATES_MAX` predicates. (The paper says 256, which a byte would take for 0.)
+Counters are bytes, so a conjunction has at most `PREDICATES_MAX` predicates. The paper's limit of 256 would
+overflow.
 """
 
 from __future__ import annotations
@@ -30,14 +30,7 @@ ROWS_AT_ONCE = 64
 
 
 class Counting:
-    """A core (`conjunctions.Core`).
-
-    Parameters
-    ----------
-    predicates : Predicates
-    association : Association
-        Both new; they are the core's from now on.
-    """
+    """A `conjunctions.Core` that takes ownership of an empty `Predicates` and `Association`."""
 
     def __init__(self, predicates: Predicates, association: Association) -> None:
         self.predicates, self.association = predicates, association

@@ -1,11 +1,10 @@
-"""Kernels of subscription evaluation by counting (`counting`), over three association tables.
+"""Counting kernels for the three kinds of association table.
 
-Each takes the predicate bit vectors of events, adds to the hit vector, uint8[room], what the association
-table says of each satisfied predicate, and compares it with the sizes, uint8[room]. `work` is
-``(uint8[room] sizes, uint8[room] hits)``, of which the first `count` subscriptions are in use; `counters` is
-int64[3] and grows by satisfied predicates, by cells, words or ids looked at, and by subscriptions compared.
-All return the number of events, or the event at which `found` might not have had room for all subscriptions.
-Each kernel has its plain twin in `reference`.
+Each takes the events' predicate bit vectors, accumulates hits and compares them with the subscription
+sizes. `work` is ``(uint8[capacity] sizes, uint8[capacity] hits)``, with the first `count` entries in use.
+`counters` (int64[3]) accumulates satisfied predicates, table entries read and subscriptions compared. Each
+returns the number of events processed, stopping early if `found` could overflow. Reference implementations
+are in `reference`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Counting over lists (TOPSS section 3.3).
 
-Idea: each predicate has a list of the subscriptions that it belongs to, a growable array. Cost: an addition
-per association of a satisfied predicate; an id of 4 bytes per association. To delete, the predicates of each
-subscription must be known: a second structure of the same size. A list that is full is moved to a longer
-place: by a constant amount, as in the paper, which copies the square of its length, or to twice its room.
+Each predicate has a growable array of 4-byte subscription ids, and a search increments one counter per
+entry of a satisfied predicate. Deletion needs a reverse index of the same size. A full list either grows by
+a constant, as in the paper, which makes copying quadratic, or doubles.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from pubsub_cluster.language.arrays import I4, I8, U1
 
 
 class GrowableLists(Association):
-    """See the module.
+    """An association table with one subscription list per predicate.
 
     Parameters
     ----------

@@ -17,7 +17,7 @@ from pubsub_cluster.language.arrays import F8, I4, I8, U1
 
 
 class OrderedLists(Predicates):
-    """See the module.
+    """One sorted linked list of predicates per attribute and operator.
 
     Attributes
     ----------

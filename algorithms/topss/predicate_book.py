@@ -1,7 +1,7 @@
-"""The numbers of distinct predicates, whatever structure finds them (TOPSS section 3).
+"""Reference-counted predicate ids, shared by all predicate structures (TOPSS section 3).
 
-Equal predicates of several subscriptions have one number, which is freed with the last of them, and given
-again before a new one: the predicate bit vector has no more places than there were predicates at once.
+Equal predicates share an id. Freed ids are reused, so the bit vector never exceeds the peak number of
+predicates.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ COLUMNS = (np.int32, np.int32, np.int32, np.int8, np.float64)
 
 
 class Book(NamedTuple):
-    """Predicates by number, as kernels take them.
+    """Predicate columns indexed by id, as passed to kernels.
 
     Attributes
     ----------
@@ -52,7 +52,7 @@ def new_book(room: int = ROOM_LEAST) -> Book:
 
 
 class Predicates(ABC):
-    """Distinct predicates: adding, removing, and which ones an event satisfies."""
+    """Base class of the structures that store predicates and find the satisfied ones."""
 
     def __init__(self) -> None:
         self.book = new_book()

@@ -1,17 +1,15 @@
-"""Predicate evaluation by table look-up, with inference (TOPSS section 3.2, figure 1; D-15).
+"""Predicate evaluation by table lookup, with inference (TOPSS section 3.2, figure 1).
 
-Idea: an attribute's constants are integers l..u, so its predicates stand in ``array[operator][l..u]``. For a
-value v, the predicates ``>`` that hold are the cells l..v-1, ``<`` the cells v+1..u, ``=`` the cell v, ``<>``
-all cells but v: no comparison is made.
+With integer constants l..u, an attribute's predicates are stored in ``array[operator][l..u]``. A value v
+satisfies cells l..v-1 of ``>``, v+1..u of ``<``, v of ``=`` and all but v of ``<>``, without any
+comparison.
 
 Cost: adding, removing and finding a predicate O(1); an evaluation traverses about two widths of cells per
 attribute, however few predicates they hold. Memory: 4 cells of 4 bytes per value of the domain.
 
-Limits: constants are integers within +-`BOUND_MAX`; a table whose bounds a new constant leaves is rebuilt
-with twice the width or more; all tables have at most `BYTES_MAX`. Event values are any doubles: one between
-two integers, or out of bounds, has its place between cells. ``<=`` and ``>=`` (the paper has four operators)
-have slices of their own, which an attribute gets when it needs them: to store ``a <= 2`` as ``a < 3`` would
-be wrong for the value 2.5.
+Constants must be integers within +-`BOUND_MAX`, and all tables must fit in `BYTES_MAX`. A constant outside
+a table's bounds at least doubles its width. Event values may be any doubles, so ``a <= 2`` cannot be stored
+as ``a < 3``: ``<=`` and ``>=``, which the paper lacks, get their own slices on demand.
 """
 
 from __future__ import annotations
@@ -42,7 +40,7 @@ def reason_against(conjunctions: Conjunctions) -> str | None:
 
 
 class PredicateTable(Predicates):
-    """See the module.
+    """Predicates in arrays indexed by attribute, operator and constant.
 
     Parameters
     ----------

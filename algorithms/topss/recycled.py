@@ -1,8 +1,6 @@
-"""Numbers that are given again: subscription ids, and whose they are (TOPSS section 3).
+"""Subscription id allocation; freed ids are reused first (TOPSS section 3).
 
-"IDs belonging to predicates that are deleted are re-cycled. They are re-assigned before new IDs are
-created." Numbers of predicates are kept by the kernels that store them (`predicate_book`); those of
-subscriptions here.
+`predicate_book` does the same for predicates.
 """
 
 from __future__ import annotations
@@ -15,14 +13,14 @@ ROOM_LEAST = 64
 
 
 class SubscriptionIds:
-    """Dense numbers of conjunctions, and their owners.
+    """Dense conjunction ids and their owners.
 
     Attributes
     ----------
     bound : int
-        No number has been given that is not below.
-    owner : int64[room]
-        By number; what a free number has means nothing.
+        All allocated ids are below this.
+    owner : int64[capacity]
+        Indexed by id; undefined for a free id.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""The kernels of TOPSS once more, with the same signatures, plainly; counters are the same too."""
+"""Reference implementations of the TOPSS kernels, with the same signatures and counters."""
 
 from __future__ import annotations
 

@@ -1,17 +1,16 @@
-"""Matching by a database: sequential search and predicate grouping (TOPSS section 4; D-16).
+"""Matching in SQL: sequential search and predicate grouping (TOPSS section 4).
 
 Idea: subscriptions are relations, and a query that is generated for each event gives the matching ones.
 *Sequential search* has a row per predicate of each subscription, ``subs (sid, attr, op, val)``: the rows that
 hold are counted by subscription and compared with all its rows. *Predicate grouping* keeps each distinct
 predicate once: ``subs (sid, cnt)``, ``preds (pid, attr, op, val)``, ``subs_preds (sid, pid)``.
 
-Cost: sequential, a scan of all rows and all their comparisons; grouping, a comparison per distinct predicate,
-and a scan of `subs_preds`, which is as long. Limits: none of the language.
+Sequential search scans and compares all rows. Grouping compares each distinct predicate once, but still
+scans the equally long `subs_preds`.
 
-The paper's queries have the four operators ``= <> < >``, and say ``sub`` once for ``subs``; here are six, and
-an operator is its number (`conjunctions.Comparison`), since that is what both databases compare fastest. A
-conjunction has no predicate twice, so none is counted twice. One without predicates has no row to be found
-by, and is kept beside.
+The paper's queries have four operators (``= <> < >``) and once misprint ``subs`` as ``sub``. We support
+six, stored as integers (`conjunctions.Comparison`) for speed. Predicates are unique within a conjunction,
+so none is counted twice. Empty conjunctions have no rows and are kept outside the database.
 """
 
 from __future__ import annotations
@@ -38,12 +37,7 @@ _TESTS = {
 
 
 class Sql(ABC):
-    """A core (`conjunctions.Core`).
-
-    Parameters
-    ----------
-    make_database : callable
-    """
+    """A `conjunctions.Core` backed by the database that `make_database` returns."""
 
     def __init__(self, make_database: Callable[[], Database]) -> None:
         self._make_database = make_database
@@ -164,7 +158,7 @@ class Sequential(Sql):
 
 
 class Grouping(Sql):
-    """Predicate grouping (TOPSS section 4.2); `rows` has what is being added, and is else empty."""
+    """Predicate grouping (TOPSS section 4.2); `rows` is only a staging table for insertions."""
 
     _ARE_EQUAL = "p.attr = r.attr AND p.op = r.op AND p.val = r.val"
 

@@ -1,7 +1,6 @@
-"""The two databases behind the matchers in SQL: SQLite, which keeps rows, and DuckDB, which keeps columns.
+"""Backends of the SQL matchers: SQLite (row store) and DuckDB (column store).
 
-DuckDB takes the place of the paper's Kdb, "a main memory database [that] stores columns of database tables in
-a C array". Both live in this process's memory, and use one thread.
+DuckDB replaces the paper's Kdb, an in-memory column store. Both run in process, on one thread.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from pubsub_cluster.language.errors import CallerError
 
 
 class Database(Protocol):
-    """What the matchers in SQL need of a database."""
+    """The database operations that the SQL matchers use."""
 
     parameter: str
     """What comes before a parameter's number."""
@@ -43,7 +42,7 @@ class Database(Protocol):
 
 
 class Sqlite:
-    """See the module."""
+    """An in-memory SQLite database."""
 
     parameter = "?"
     key = "INTEGER PRIMARY KEY"
@@ -83,7 +82,7 @@ class Sqlite:
 
 
 class DuckDb:
-    """See the module.
+    """An in-memory DuckDB database.
 
     Raises
     ------

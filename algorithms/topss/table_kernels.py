@@ -1,9 +1,9 @@
-"""Kernels of predicate tables (`predicate_table`), and of the book of predicates that all structures share.
+"""Kernels for predicate tables (`predicate_table`) and predicate ids (`predicate_book`).
 
-`table` is ``(int64[attributes, 4] directory, int32[...] cells)``: of an attribute, where its cells begin, its
-lower bound l, its width u - l + 1, and how many slices it has; slice s of constant c is cell
-``first + s * width + c - l``, the predicate's number or `EMPTY`. `book` is `predicate_book.Book`. Each kernel
-has its plain twin in `reference`.
+`table` is ``(int64[attributes, 4] directory, int32[...] cells)``. A directory row holds the attribute's
+first cell, lower bound l, width u - l + 1 and slice count. Cell ``first + s * width + c - l`` holds the
+predicate id for slice s and constant c, or `EMPTY`. `book` is a `predicate_book.Book`. Reference
+implementations are in `reference`.
 """
 
 from __future__ import annotations

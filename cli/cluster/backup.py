@@ -1,4 +1,4 @@
-"""``backup``, ``restore``, ``verify``: what a running cluster holds for good."""
+"""``backup``, ``restore`` and ``verify``: manage a running cluster's stored subscriptions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ WAIT_S_MAX = 3_600.0
 
 
 def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
-    """Refuse what stands for a pipe elsewhere: a file of that name would be made."""
+    """Reject ``-``, which would create a file of that name instead of using a pipe."""
     if str(file) == "-":
         raise click.BadParameter("'-' is not supported: the cluster opens the file itself. Give a path.")
     return file
@@ -113,7 +113,7 @@ def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None
 
 
 def _confirm() -> None:
-    """Ask a person; without one, say how a script goes on."""
+    """Ask for confirmation; without a terminal, point to ``--yes``."""
     try:
         is_wanted = click.confirm("Replace all subscriptions of the cluster?", err=True)
     except click.Abort:

@@ -1,4 +1,4 @@
-"""``doctor``: what this machine lacks for a cluster, said before anything is started."""
+"""``doctor``: check the machine's prerequisites without starting a cluster."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What a cluster needs from the machine, as checks that return a finding each and change nothing.
+"""The checks behind ``doctor``. Each returns a `Finding`.
 
-A finding is ``ok``, ``warning`` (a cluster runs, but slower or with less) or ``missing``. Missing things
-that keep a cluster from starting are `required`; Java, for instance, is not.
+A finding is ``ok``, ``warning`` (a cluster runs, with less speed or capacity) or ``missing``. Only a
+missing item that is `required` prevents a start; Java, for example, is optional.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ WARNING = "warning"
 MISSING = "missing"
 
 SHM_FOLDER = Path("/dev/shm")
-# A slab of eight chunks, result slots, and a small catalogue; then room for a large one.
+# The minimum fits eight batch buffers, the result slots and a small catalogue.
 SHM_FREE_BYTES_MIN = 128 << 20
 SHM_FREE_BYTES_GOOD = 1 << 30
 FILES_MIN = 256
@@ -42,7 +42,7 @@ COMMAND_TIMEOUT_S = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of the doctor.
+    """The result of one check.
 
     Attributes
     ----------
@@ -64,7 +64,7 @@ class Finding:
     required: bool = True
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the finding as JSON can carry it."""
+        """Return the finding as a JSON-serialisable dict."""
         return asdict(self)
 
 
@@ -86,12 +86,12 @@ def examine(data_dir: Path) -> list[Finding]:
 
 
 def can_start(findings: list[Finding]) -> bool:
-    """Say whether nothing that is required is missing."""
+    """Return whether every required item is present."""
     return not any(finding.required and finding.state == MISSING for finding in findings)
 
 
 def check_python() -> Finding:
-    """The interpreter and the system."""
+    """Check the Python version and the operating system."""
     seen = f"{sys.version.split()[0]} on {sys.platform}"
     if sys.platform != "linux":
         return Finding("python", MISSING, seen, "Use Linux, which shared memory and CPU pinning require.")
@@ -101,7 +101,7 @@ def check_python() -> Finding:
 
 
 def check_packages() -> Finding:
-    """The packages that a cluster imports."""
+    """Check that the runtime dependencies are installed."""
     versions = {name: _version(name) for name in PACKAGES}
     absent = [name for name, version in versions.items() if version is None]
     seen = ", ".join(f"{name} {version}" for name, version in versions.items() if version)
@@ -113,7 +113,7 @@ def check_packages() -> Finding:
 
 
 def check_shared_memory(folder: Path = SHM_FOLDER) -> Finding:
-    """Room for segments."""
+    """Check that shared memory is writable and large enough."""
     name = "shared memory"
     try:
         found = os.statvfs(folder)
@@ -132,7 +132,7 @@ def check_shared_memory(folder: Path = SHM_FOLDER) -> Finding:
 
 
 def check_cpus(cgroup: Path = Path("/sys/fs/cgroup")) -> Finding:
-    """CPUs that this process may use, by affinity and by quota."""
+    """Check the available CPUs, by affinity and by quota."""
     allowed = len(os.sched_getaffinity(0))
     quota = cgroup_cpus(cgroup)
     seen = f"{allowed} of {os.cpu_count()} allowed"
@@ -161,7 +161,7 @@ def cgroup_cpus(cgroup: Path) -> float | None:
 
 
 def check_pinning() -> Finding:
-    """Whether a process can be bound to one CPU; tried in a child, so that nothing changes here."""
+    """Check CPU pinning in a child process, to leave this one's affinity unchanged."""
     cpu = min(os.sched_getaffinity(0))
     code = f"import os; os.sched_setaffinity(0, {{{cpu}}})"
     done = subprocess.run(
@@ -179,7 +179,7 @@ def check_pinning() -> Finding:
 
 
 def check_kernel_cache() -> Finding:
-    """Where compiled kernels are kept between starts."""
+    """Check that the cache of compiled kernels is usable."""
     from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore, cache_roots
 
     store = KernelStore(cache_roots())
@@ -192,7 +192,7 @@ def check_kernel_cache() -> Finding:
 
 
 def check_data_dir(data_dir: Path) -> Finding:
-    """The data directory: private and ours, or possible to make."""
+    """Check that the data directory is private to this user, or can be created."""
     from pubsub_cluster.protocol import paths
 
     name = "data directory"
@@ -213,7 +213,7 @@ def check_data_dir(data_dir: Path) -> Finding:
 
 
 def check_open_files() -> Finding:
-    """File descriptors that a process may open."""
+    """Check the limit on open file descriptors."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     seen = f"{soft} files may be open"
     remedy = f"ulimit -n {FILES_GOOD}" + (
@@ -227,7 +227,7 @@ def check_open_files() -> Finding:
 
 
 def check_demo() -> Finding:
-    """What `demo flights` needs beyond a cluster."""
+    """Check the optional dependencies of `demo flights`."""
     absent = [name for name in DEMO_PACKAGES if importlib.util.find_spec(name) is None]
     if absent:
         remedy = "pip install 'pubsub-cluster[demo]'"

@@ -1,4 +1,4 @@
-"""``resize``: more or fewer workers while the cluster works."""
+"""``resize``: change the number of workers of a running cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``schema``: the event types and attributes of a cluster, and extensions of them."""
+"""``schema``: show and extend a cluster's event types, attributes and domains."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ def _tell(found: Schema, as_json: bool) -> None:
 
 
 def page(found: Schema) -> str:
-    """Return a schema in words."""
+    """Format a schema for the terminal."""
     lines = []
     if found.types is None:
         lines.append("Events have no types.")

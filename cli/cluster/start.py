@@ -1,8 +1,8 @@
-"""``start`` and ``stop``: the life of a cluster.
+"""``start`` and ``stop``.
 
-In the foreground the coordinator runs in this process. With ``--detach`` it runs in a session of its own
-and writes to ``coordinator.log``; through a pipe it tells this command that it is ready, or why it cannot
-start. With ``--supervise`` a supervisor (`coordinator.supervisor`) stands between the two.
+By default the coordinator runs in this process. With ``--detach`` it runs in its own session, logs to
+``coordinator.log`` and reports readiness or a startup error through a pipe. With ``--supervise`` it runs as
+a child of `coordinator.supervisor`.
 """
 
 from __future__ import annotations
@@ -330,7 +330,7 @@ def _wait_gone(pids: dict[str, int], wait_s: float) -> dict[str, int]:
 
 
 def _is_alive(pid: int) -> bool:
-    """Say whether a process runs; one that is dead but not yet collected by its parent does not."""
+    """Return whether a process is running; a zombie is not."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:

@@ -1,4 +1,4 @@
-"""``stats``: how often subscriptions match, and what was sent to whom."""
+"""``stats``: match and delivery counters per subscription, owner or multicast group."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``status``: what a running cluster says about itself."""
+"""``status``: the health and state of a running cluster."""
 
 from __future__ import annotations
 

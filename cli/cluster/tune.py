@@ -1,4 +1,4 @@
-"""``tune``: how the catalogue is laid out, and a new layout on demand."""
+"""``tune``: inspect the layout, request a rebuild and change the tuner's settings."""
 
 from __future__ import annotations
 
@@ -209,7 +209,7 @@ def thaw(connect: Callable[[], Client], as_json: bool) -> None:
 
 
 def show_settings(settings: dict[str, Any], as_json: bool) -> None:
-    """Print what may be set, as it is."""
+    """Print the current tuner settings."""
     from pubsub_cluster.cli.output.render import fields
 
     if as_json:
@@ -219,7 +219,7 @@ def show_settings(settings: dict[str, Any], as_json: bool) -> None:
 
 
 def settings_in_words(settings: dict[str, Any]) -> dict[str, Any]:
-    """Return settings with a word to each number: whether it was set, or is the default."""
+    """Mark each setting as explicitly set or default."""
     was_set = settings.get("set", [])
     words: dict[str, Any] = {}
     for name, value in settings.items():
@@ -279,7 +279,7 @@ def decision_page(decisions: list[dict[str, Any]]) -> str:
 
 
 def await_generation(client: Client, before: int) -> dict[str, Any]:
-    """Wait for a generation after `before`; return what the tuner says of it.
+    """Wait for a generation newer than `before` and return its build record.
 
     Raises
     ------
@@ -313,7 +313,7 @@ def await_generation(client: Client, before: int) -> dict[str, Any]:
 
 
 def sentence(built: dict[str, Any]) -> str:
-    """Return what was built as a sentence."""
+    """Summarise a build record in one line."""
     from pubsub_cluster.cli.output.render import counted, size
 
     text = f"Index rebuilt as generation {built['generation']}"
@@ -325,7 +325,7 @@ def sentence(built: dict[str, Any]) -> str:
 
 
 def page(found: dict[str, Any]) -> str:
-    """Return what the tuner says as a page in plain words; facts that are not known here keep their names."""
+    """Format the tuner's state; fields not in `LABELS` keep their names."""
     from pubsub_cluster.cli.output.render import fields, table, terminal_width
 
     found = dict(found)
@@ -362,7 +362,7 @@ def page(found: dict[str, Any]) -> str:
 
 
 def _table_cell(name: str, found: dict[str, Any]) -> Any:
-    """Return a cell of the page of tables; a key is its attributes, with the number of slices of some."""
+    """Return one cell of the hash table listing; a key reads ``attribute[/slices], ...``."""
     if name != "key":
         return found.get(name)
     parts = zip(found["attributes"], found["slices"], strict=True)

@@ -1,4 +1,4 @@
-"""``tune import-statistics``: tables that are chosen by the statistics of many events, counted elsewhere."""
+"""``tune import-statistics``: tune the index with event statistics computed offline."""
 
 from __future__ import annotations
 

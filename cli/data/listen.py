@@ -1,4 +1,4 @@
-"""``listen``, ``forget``: the notifications of one owner, as they come or as they are kept."""
+"""``listen`` and ``forget``: receive an owner's notifications and delete durable receivers."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""``list``: subscriptions as lines that ``load`` takes back.
+"""``list``: print subscriptions in the format that ``load`` reads.
 
-Each subscription is told as it is at one moment: ids come page by page, and what they stand for is asked for
-some of them at a time, so that a catalogue may be larger than memory.
+Ids and descriptions are fetched page by page, so memory does not grow with the catalogue.
 """
 
 from __future__ import annotations
@@ -66,7 +65,7 @@ def list_(connect: Callable[[], Client], ids: tuple[str, ...], owner: str | None
 
 
 def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, dict[str, Any] | PubSubError]]]:
-    """Yield ids with what the cluster knows of them, as many as it tells at a time."""
+    """Yield pages of ``(id, description or error)``."""
     coming = iter(ids)
     while some := list(islice(coming, DESCRIBED_EXPRESSIONS_MAX)):
         results = client.describe_many(some, expressions=True)
@@ -77,5 +76,5 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
 
 
 def line_of(told: dict[str, Any]) -> dict[str, Any]:
-    """Return a subscription as a line has it: without its handle, and without what is not set."""
+    """Return the fields of an output line, omitting the handle and unset values."""
     return {key: told[key] for key in LINE_KEYS if told[key] is not None}

@@ -1,7 +1,7 @@
-"""``load``: many subscriptions from a file, one per line.
+"""``load``: bulk-load subscriptions from a file, one per line.
 
-A bad line costs itself and nothing else: it is reported by its number, whether this module cannot read it
-or the cluster refuses it. Lines are read as they are sent, so that a file may be larger than memory.
+A line that cannot be parsed, or that the cluster refuses, is skipped and reported by number. The file is
+streamed, so it may be larger than memory.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ ERRORS_KEPT_MAX = 10_000
 
 @dataclass(slots=True)
 class Tally:
-    """What became of the lines up to `line_number`."""
+    """Counts and errors for the lines up to `line_number`."""
 
     loaded_count: int = 0
     line_number: int = 0
@@ -51,7 +51,7 @@ class Tally:
     errors: list[tuple[int, PubSubError]] = field(default_factory=list)
 
     def refuse(self, line_number: int, error: PubSubError) -> None:
-        """Count a bad line, and keep its error while there are not too many."""
+        """Count a bad line; keep at most `ERRORS_KEPT_MAX` errors."""
         self.refused_count += 1
         if len(self.errors) < ERRORS_KEPT_MAX:
             self.errors.append((line_number, error))
@@ -65,14 +65,14 @@ def load_lines(
     replace: bool = False,
     tally: Tally | None = None,
 ) -> Tally:
-    """Subscribe every line; `on_chunk` hears of the bytes read and the tally now and then.
+    """Subscribe every line, calling ``on_chunk(bytes_read, tally)`` after each chunk.
 
-    With `replace`, a line whose id exists updates that subscription. A `tally` that is given tells what is
-    known when this ends with an error.
+    With `replace`, a line whose id exists updates that subscription. Pass a `tally` to keep the partial
+    counts if this raises.
     """
     tally = tally or Tally()
     reading = _Reading(lines, owner, tally, keeps_items=replace)
-    # Lines are read while those before them are on their way, also from one chunk to the next.
+    # Reading overlaps with the requests in flight, also across chunks.
     coming = client.subscribe_stream(reading.items(), retained=0)
     while results := list(islice(coming, RESULTS_PER_CHUNK)):
         numbers, items = reading.take(len(results))
@@ -91,7 +91,7 @@ def load_lines(
 
 
 class _Reading:
-    """Reads lines as they are wanted; remembers what their results will be about."""
+    """Parses lines lazily and remembers the line numbers of the items in flight."""
 
     def __init__(self, lines: Iterable[bytes], owner: str | None, tally: Tally, keeps_items: bool) -> None:
         self._lines = lines
@@ -103,7 +103,7 @@ class _Reading:
         self._size_bytes = 0
 
     def items(self) -> Iterator[dict[str, Any]]:
-        """Yield the items of the good lines; where the file cannot be read on, that is a bad one."""
+        """Yield the items of valid lines. A read error counts as a bad line and ends the input."""
         number = 0
         try:
             for number, line in enumerate(self._lines, start=1):
@@ -265,7 +265,7 @@ def _load_file(
 
 @contextlib.contextmanager
 def _told_when_it_ends_early(tally: Tally) -> Iterator[None]:
-    """Say what is loaded for certain when an error or Ctrl-C ends a load."""
+    """Report the acknowledged progress if an error or Ctrl-C interrupts a load."""
     try:
         yield
     except (PubSubError, KeyboardInterrupt):
@@ -281,7 +281,7 @@ def _told_when_it_ends_early(tally: Tally) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _rare_collections() -> Iterator[None]:
-    """Look for cycles now and then: a load makes millions of objects and none, and pays a quarter for it."""
+    """Run the garbage collector less often: a load creates no cycles, yet GC took a quarter of it."""
     usual = gc.get_threshold()
     gc.set_threshold(GC_THRESHOLD, *usual[1:])
     try:
@@ -291,7 +291,7 @@ def _rare_collections() -> Iterator[None]:
 
 
 def _report(tally: Tally, others: str) -> None:
-    """Tell what was refused, and what became of the `others`."""
+    """Print the refused lines, then a summary that ends with `others`."""
     for number, error in tally.errors[:ERRORS_SHOWN_MAX]:
         note(error_text(error, title=f"Line {number}"))
     if tally.refused_count:

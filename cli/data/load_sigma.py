@@ -1,7 +1,7 @@
-"""``load --format sigma``: detection rules as subscriptions, reported rule by rule.
+"""``load --format sigma``: load Sigma rules as subscriptions.
 
-Whatever is refused, by the importer or by the cluster, is named with its reason; the rules around it are
-loaded. With ``--dry-run`` no cluster is needed.
+A rule refused by the importer or the cluster is reported with the reason and does not affect the others.
+``--dry-run`` needs no cluster.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ INSTALL = "Install the parser: pip install 'pubsub-cluster[sigma]'."
 
 
 def read_rules(paths: Sequence[str], logsources_file: Path | None) -> RuleSet:
-    """Read rules with the package's table of log sources, and a user's file before it.
+    """Read rules, with the built-in log sources extended by `logsources_file`.
 
     Raises
     ------
@@ -68,7 +68,7 @@ def read_rules(paths: Sequence[str], logsources_file: Path | None) -> RuleSet:
 def show_rules(
     found: RuleSet, sample_paths: Sequence[str], logsources_file: Path | None, as_json: bool
 ) -> None:
-    """Print what would become of every rule: the dearest first, the refused last."""
+    """Print the dry-run report: the most expensive rules first, refused rules last."""
     from pubsub_cluster.cli.rules.expected_cost import expected_costs, sample_events
 
     sample = sample_events(sample_paths, logsources_file) if sample_paths else None
@@ -100,7 +100,7 @@ def show_rules(
 
 
 def _note_costs(priced: Sequence[tuple[Rule, float | None]], event_count: int) -> None:
-    """Say what the column of costs is, and where the statistics are from."""
+    """Print the total cost and the source of the statistics."""
     costs = [cost or 0.0 for _, cost in priced]
     note(
         f"Expected cost: {sum(costs):,.1f} ns per event for all rules, {sum(costs[:TOP_RULES]):,.1f} of it "
@@ -152,7 +152,7 @@ def load_into(
 
 
 def _note_others(found: RuleSet) -> None:
-    """Say which log sources have no mapping, the commonest ones."""
+    """Report the most common unmapped log sources."""
     sources = Counter(str(each.logsource) for each in found.not_applicable)
     for source, count in sources.most_common(SOURCES_SHOWN_MAX):
         note(f"Not applicable: {counted(count, 'rule')} of {source}")
@@ -193,7 +193,7 @@ def _shown(cost: float | None) -> float | None:
 
 
 def _unloaded_row(state: str, each: Unloaded) -> tuple[Any, ...]:
-    # What a rule is called that has no title, or cannot be read, is its file.
+    # An untitled or unreadable rule is identified by its file.
     return state, each.title or each.where, "", _short(each.logsource), None, None, each.reason
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 IDS_SHOWN_MAX = 8
 OFFSET_SIZE_BYTES = 8
-"""Of an event in a batch, and once more, beside its text."""
+"""Size of one offset; a batch of n events stores n + 1 of them."""
 
 
 class Piece(NamedTuple):
@@ -46,9 +46,9 @@ class Piece(NamedTuple):
 
 
 def normalised_lines(lines: Iterable[bytes], form: EventForm) -> Iterator[bytes]:
-    """Return the lines of a log with their events as Sigma rules see them.
+    """Normalise log lines for Sigma rules.
 
-    A line that is no event goes as it is, for the cluster to refuse it by its number; so does a `PAUSE`.
+    `PAUSE` and invalid lines pass through unchanged, so that the cluster reports the latter by index.
 
     Raises
     ------
@@ -69,15 +69,15 @@ def normalised_lines(lines: Iterable[bytes], form: EventForm) -> Iterator[bytes]
 
 
 def read_batches(file: Iterable[bytes], events_per_batch: int, size_bytes_max: int) -> Iterator[Piece]:
-    """Cut a file into batches of JSON; an event that is larger than a batch may be is one of its own.
+    """Split a file into JSON batches; an oversized event gets a batch of its own.
 
-    The file is one JSON array of events, or one event per line. A line that is not JSON is sent as it is: the
-    cluster refuses that event by its index. Empty lines are no events. A `PAUSE` ends a batch.
+    The file is a JSON array or has one event per line. Invalid lines are sent unchanged, for the cluster to
+    refuse by index. Blank lines are skipped and a `PAUSE` ends a batch.
 
     Raises
     ------
     EventError
-        The file begins like an array and is not one; or it cannot be read on, and what was read has been cut.
+        The array is malformed, or reading failed (after the events before it were yielded).
     """
     lines = _numbered(file)
     first = next((entry for entry in lines if entry[1] != PAUSE), None)
@@ -100,7 +100,7 @@ def read_batches(file: Iterable[bytes], events_per_batch: int, size_bytes_max: i
 
 
 def _numbered(file: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Yield what is no empty line with its number, from 1."""
+    """Yield non-blank lines and pauses with 1-based line numbers."""
     number = 0
     for line in file:
         number += line != PAUSE
@@ -111,7 +111,7 @@ def _numbered(file: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
 def _cut(
     events: Iterable[tuple[int, bytes]], events_per_batch: int, size_bytes_max: int
 ) -> Iterator[list[tuple[int, bytes]]]:
-    """Group numbered events by number, and by bytes where they are large; a pause ends a group."""
+    """Group events up to the count and size limits; a pause ends a group."""
     group: list[tuple[int, bytes]] = []
     group_bytes = OFFSET_SIZE_BYTES
     try:
@@ -135,7 +135,7 @@ def _cut(
 
 
 def _published(client: Client, piece: Piece, **how: Any) -> Matches:
-    """Publish a piece; an event that is larger than a batch may be is refused alone, as a bad one is."""
+    """Publish a batch, reporting an oversized event like any other refused event."""
     from pubsub_cluster.client import Matches
 
     try:
@@ -143,7 +143,7 @@ def _published(client: Client, piece: Piece, **how: Any) -> Matches:
     except LimitError as error:
         if error.fields.get("limit_name") != "batch_size_bytes_max":
             raise
-        # Pieces of several events are cut so that they fit.
+        # Only a single-event batch can be too large; the others were split to fit.
         refused = EventError(
             "the event exceeds the maximum batch size in bytes",
             seen=error.seen,
@@ -212,7 +212,7 @@ def publish(
 
 @dataclass(slots=True)
 class Tally:
-    """What became of the events so far."""
+    """Running totals of a publish command."""
 
     event_count: int = 0
     match_count: int = 0
@@ -220,13 +220,13 @@ class Tally:
 
 
 def publish_all(client: Client, pieces: Iterable[Piece], as_json: bool, **how: Any) -> Tally:
-    """Publish batches and print what they match; an error that ends this says where it did.
+    """Publish batches and print their matches.
 
     Raises
     ------
     PubSubError
-        A batch was refused as a whole, or the file cannot be read on. `fields` tells how many events were
-        published, and which the batch has.
+        A whole batch was refused or reading failed. `fields` has the number of events published
+        and the range of the failed batch.
     """
     done = Tally()
     piece: Piece | None = None
@@ -246,7 +246,7 @@ def publish_all(client: Client, pieces: Iterable[Piece], as_json: bool, **how: A
 
 
 def _say_where(error: PubSubError, piece: Piece | None, published_count: int) -> None:
-    """Say what an error is about, on standard error and in its fields."""
+    """Print the position of a failure and add it to the error's fields."""
     before = f"{counted(published_count, 'event')} published before"
     error.fields["published_count"] = published_count
     if piece is None:

@@ -111,7 +111,7 @@ def update(
 
 
 def _note_bare_names(expression: str) -> None:
-    """Say which comparisons are of two attributes: a text without quotes looks the same."""
+    """Point out attribute-to-attribute comparisons, which may be strings with missing quotes."""
     from pubsub_cluster.language.syntax.text_hints import bare_right_sides
     from pubsub_cluster.language.syntax.text_lexer import quoted
 
@@ -207,7 +207,7 @@ def read_ids(file: BinaryIO) -> list[str]:
 def replace_existing(
     client: Client, items: list[dict[str, Any]], results: list[Subscription | PubSubError]
 ) -> int:
-    """Update what exists: puts the new results in the place of the refusals, returns how many are good."""
+    """Retry duplicate ids as updates, patch `results` in place and return the number updated."""
     places = [i for i, result in enumerate(results) if isinstance(result, DuplicateIdError)]
     # An update keeps the owner, and the wire does not let it name one.
     changed = [{name: x for name, x in items[i].items() if name != "owner"} for i in places]

@@ -1,1 +1,4 @@
-"""The demonstrations of the `pubsub-cluster` command; each one is an ordinary client of a real cluster."""
+"""The flights demo, an ordinary client of a real cluster.
+
+Start with `run`.
+"""

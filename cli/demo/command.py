@@ -1,4 +1,4 @@
-"""``demo``: the demonstrations."""
+"""``demo``: options and help of the demo."""
 
 from __future__ import annotations
 

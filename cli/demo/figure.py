@@ -1,8 +1,6 @@
-"""The figure of the demonstration: how fast it went, and who was told about what.
+"""The demo's chart: throughput over time with index swaps, and the routes with the most alerts.
 
-Two panels of one colour family. Left, flights per second over publishing time, with a line where a new
-layout took over. Right, the routes with the most reported alerts. matplotlib is imported inside the
-function, with the Agg canvas: no display is needed.
+matplotlib is imported lazily with the Agg backend, so no display is needed.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ BLUE, BLUE_LIGHT, ORANGE, INK, GREY = "#1f5a93", "#c9dcee", "#d9661f", "#22303c"
 
 @dataclass(frozen=True, slots=True)
 class FigureData:
-    """What is drawn.
+    """The data to plot.
 
     Attributes
     ----------

@@ -1,7 +1,6 @@
-"""Events and alerts from the pipeline: `pipeline prepare flights`, where Spark can run.
+"""Prepare the demo's events and alerts with `pipeline prepare flights`, if Spark is available.
 
-The job has a process of its own, so that its JVM is gone, with memory and threads, before the cluster is
-started. What it has written is what the demonstration publishes and subscribes.
+The job runs in a subprocess, so that its JVM has exited before the cluster starts.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ from pubsub_cluster.language.errors import PubSubError
 TIMEOUT_S = 600.0
 NEEDED = ("pyspark", "pyarrow")
 JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
-"""A job of half a minute is over before the second compiler has paid for itself."""
+"""The job is too short to benefit from the JVM's optimising compiler."""
 
 
 class Prepared(NamedTuple):
-    """What the job has made.
+    """The output of the Spark job.
 
     Attributes
     ----------
@@ -42,11 +41,11 @@ class Prepared(NamedTuple):
 
 
 class NotPrepared(Exception):
-    """The pipeline cannot run here, or has failed; says why."""
+    """Spark is unavailable or the job failed; the message gives the reason."""
 
 
 def check_spark() -> None:
-    """Raise `NotPrepared` unless Spark and a Java for it are here."""
+    """Raise `NotPrepared` unless Spark and a suitable Java are installed."""
     for package in NEEDED:
         if importlib.util.find_spec(package) is None:
             raise NotPrepared(f"{package} is not installed (the extra `spark`)")
@@ -60,13 +59,7 @@ def check_spark() -> None:
 
 
 def prepare(alert_count: int, seed: int) -> Prepared:
-    """Run the job, read what it has written.
-
-    Raises
-    ------
-    NotPrepared
-        It has failed.
-    """
+    """Run the job and read its output; raise `NotPrepared` if it fails."""
     with tempfile.TemporaryDirectory(prefix="pubsub-cluster-demo-") as folder:
         command = [
             sys.executable, "-m", "pubsub_cluster.cli", "pipeline", "prepare", "flights", "--alerts",
@@ -98,7 +91,7 @@ def alerts_of_subscriptions(folder: Path) -> list[Alert]:
     import pyarrow.parquet as pq
 
     table = pa.concat_tables(pq.read_table(path) for path in sorted(folder.glob("*.parquet"))).sort_by("id")
-    # Some thousand predicates make 200,000 alerts: each is kept once.
+    # 200,000 alerts share a few thousand predicates, so intern them.
     decode = json.JSONDecoder(object_pairs_hook=_Shared()).decode
     columns = [table[name].to_pylist() for name in ("id", "owner", "expr", "metadata")]
     return [
@@ -108,7 +101,7 @@ def alerts_of_subscriptions(folder: Path) -> list[Alert]:
 
 
 class _Shared:
-    """Makes objects of JSON; equal ones of plain members are one."""
+    """A JSON object hook that interns objects whose values are all scalars."""
 
     def __init__(self) -> None:
         self._known: dict[Any, dict[str, Any]] = {}

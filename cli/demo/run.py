@@ -1,7 +1,6 @@
-"""`demo flights`: one real cluster, 200,000 real alerts, a year of real flights, and the proof.
+"""`demo flights`: match a year of flights against generated alerts and verify the result.
 
-The steps follow each other in `run_demo` as the reader of the screen sees them. Everything goes through
-the public client, as any program would; the demo knows nothing of the cluster's inside.
+`run_demo` lists the steps in order. The demo uses only the public client.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ BUSIEST_SHOWN = 12
 
 @dataclass(frozen=True, slots=True)
 class DemoOptions:
-    """What the person asked for.
+    """The demo's command-line options.
 
     Attributes
     ----------
@@ -140,7 +139,7 @@ def check_installed() -> None:
 
 
 def _prepare(options: DemoOptions, screen: Screen) -> prepared.Prepared | None:
-    """Let the pipeline make events and alerts; None where it cannot."""
+    """Prepare events and alerts with Spark; return None if that fails."""
     screen.step("Pipeline", "Spark joins the flights of 2013 with airports, airlines, planes and weather.")
     try:
         prepared.check_spark()

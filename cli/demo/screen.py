@@ -1,4 +1,4 @@
-"""What the person sees while the demonstration runs: numbered steps, a few lines each, times at the end."""
+"""The demo's terminal output: numbered, timed steps."""
 
 from __future__ import annotations
 

@@ -1,9 +1,7 @@
-"""Check what the cluster reported against the naive matcher, which knows nothing of layouts or shards.
+"""Verify the demo's results against the naive matcher, in a process pool.
 
-Three samples, all drawn by seed. For some flights: a sample of the alerts, where reported and expected must
-be equal, and every alert that was reported for them, which must hold. For a few flights: all alerts. The
-work is cut into tasks for a small pool of processes; each compares for itself and returns the pairs that
-differ.
+There are three seeded checks: sampled flights against sampled alerts, the same flights against every alert
+reported for them, and a few flights against all alerts. Each task returns the pairs that differ.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ TASK_TIMEOUT_S = 600.0
 
 
 class Task(NamedTuple):
-    """Flights against alerts.
+    """A set of flights to check against a set of alerts.
 
     Attributes
     ----------
@@ -178,7 +176,7 @@ def _full_tasks(flights: Flights, alerts: list[Alert], reported: Reported, full:
 
 
 class _Shared(NamedTuple):
-    """What a process of the pool keeps between tasks."""
+    """State that a pool process keeps between tasks."""
 
     schema: Schema
     sample_matcher: NaiveMatcher

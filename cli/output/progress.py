@@ -1,8 +1,4 @@
-"""A progress line on standard error: how much is done, how fast, and a word about it.
-
-On a terminal the line is redrawn in place, and appears only when the work takes longer than a moment.
-Elsewhere (a log, a pipe) nothing is drawn: what a command has done is said by its result.
-"""
+"""A progress bar on standard error, shown only on a terminal and only after `APPEAR_S`."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ COLUMN_GAP = 2
 
 
 def number(value: float) -> str:
-    """Return a number with thousands separators; floats get at most three digits that matter."""
+    """Format a number with thousands separators; floats below 100 get three significant digits."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, int):
@@ -58,7 +58,7 @@ def text(value: Any) -> str:
 
 
 def terminal_width() -> int:
-    """Return the columns of the terminal; `WIDTH_MIN` where it is narrower, and a page's without one."""
+    """Return the terminal's width, at least `WIDTH_MIN`, or `WIDTH_UNKNOWN` without a terminal."""
     return max(WIDTH_MIN, shutil.get_terminal_size((WIDTH_UNKNOWN, 24)).columns)
 
 
@@ -136,14 +136,14 @@ def _stacked(headers: Sequence[str], rows: Sequence[Sequence[str]], indent: str,
 
 
 def shorten(line: str, width_max: int) -> str:
-    """Cut a text that is too wide, visibly."""
+    """Truncate a line to `width_max` with an ellipsis."""
     from rich.cells import cell_len, set_cell_size
 
     return line if cell_len(line) <= width_max else set_cell_size(line, width_max - 3) + "..."
 
 
 def fields(pairs: dict[str, Any], indent: str = "  ", are_words: bool = True) -> str:
-    """Return ``name  value`` lines, the values in one column; names as words unless they are to be typed."""
+    """Return aligned ``name  value`` lines; `are_words` turns underscores in names into spaces."""
     width = max((len(name) for name in pairs), default=0)
     return "\n".join(
         f"{indent}{label(name) if are_words else name:<{width}}  {text(_named(name, value))}"
@@ -175,7 +175,7 @@ def _records(items: list[dict[str, Any]], indent: str) -> str:
 
 
 def _named(name: str, value: Any) -> Any:
-    """Return a value as it is to be shown: a process id is a name, not an amount."""
+    """Prepare a value for display; a process id gets no thousands separators."""
     if name == "pid" and value is not None:
         return str(value)
     if isinstance(value, dict):

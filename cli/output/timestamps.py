@@ -1,4 +1,4 @@
-"""Instants as people read them: RFC 3339 text."""
+"""Format microsecond timestamps as RFC 3339."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def instant_text(instant_us: int) -> str:
-    """Return an instant as RFC 3339 text in UTC; outside the years 1 to 9999 its microseconds."""
+    """Return RFC 3339 text in UTC, or the raw microseconds outside the years 1 to 9999."""
     try:
         found = EPOCH + timedelta(microseconds=instant_us)
     except OverflowError:
@@ -18,14 +18,14 @@ def instant_text(instant_us: int) -> str:
 
 
 def with_instants(seen: Any) -> Any:
-    """Return what an error about a window saw, integers as instants."""
+    """Format the integers in a `WindowError`'s `seen` value as timestamps."""
     if isinstance(seen, list | tuple):
         return [with_instants(one) for one in seen]
     return Instant(instant_text(seen)) if type(seen) is int else seen
 
 
 class Instant:
-    """A text that is shown without quotes."""
+    """A string whose repr has no quotes."""
 
     def __init__(self, text: str) -> None:
         self.text = text

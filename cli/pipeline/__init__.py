@@ -1,1 +1,4 @@
-"""``pipeline``: raw data to layouts and matches, on Spark."""
+"""Commands that prepare data, build layouts and match events on Spark.
+
+Start with `command`.
+"""

@@ -122,7 +122,7 @@ def build(
 
 
 def facts_of(made: LayoutGeneration, seconds: float) -> dict[str, Any]:
-    """Return what is told of a generation as JSON."""
+    """Return the ``--json`` summary of a build."""
     return {
         "generation": made.generation,
         "folder": str(made.folder),

@@ -1,4 +1,4 @@
-"""``pipeline``: the group of its commands."""
+"""The ``pipeline`` command group."""
 
 from __future__ import annotations
 

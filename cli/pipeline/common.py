@@ -1,4 +1,4 @@
-"""What the commands of ``pipeline`` share: the session, and how rejects are told."""
+"""The Spark session and reject reporting shared by the ``pipeline`` commands."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def spark_session(cores: int | None) -> Any:
 
 
 def tell_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:
-    """Say what could not be used, the first lines of it: file, rows, the first of them, reason."""
+    """Print the first `REJECTS_SHOWN_MAX` rejects: file, row count, first row and reason."""
     for told in rejects[:REJECTS_SHOWN_MAX]:
         place = told["file"] or "the events"
         first = f", first {told['first']}" if told["first"] is not None else ""

@@ -1,4 +1,4 @@
-"""``pipeline match``: the events in Parquet files against a built catalogue."""
+"""``pipeline match``: match events in Parquet files against a layout folder."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``pipeline prepare``: raw data to events and subscriptions that the other commands of the pipeline take."""
+"""``pipeline prepare``: convert raw data into validated events and subscriptions."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""What a job of Spark is doing, on standard error: its stage and for how long.
+"""Show a Spark job's current stage and elapsed time on standard error, if that is a terminal.
 
-Spark tells a client nothing of a job's progress that works everywhere, so that a stage has a name and a clock
-and no percentage. Nothing is drawn where standard error is no terminal.
+There is no percentage, because Spark has no progress API that works in every deployment mode.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ class Stages:
             self._live.refresh()
 
     def run(self, name: str, work: Callable[[], R]) -> R:
-        """Do a stage."""
+        """Run `work` as a named stage."""
         self.say(name)
         return work()
 

@@ -1,4 +1,4 @@
-"""``pipeline statistics``: what values the events in Parquet files have, and how often."""
+"""``pipeline statistics``: compute value frequencies of events in Parquet files."""
 
 from __future__ import annotations
 

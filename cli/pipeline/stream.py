@@ -1,4 +1,4 @@
-"""``pipeline stream``: the events in files that arrive in a folder, against a built catalogue."""
+"""``pipeline stream``: match event files as they arrive in a folder."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 POLL_S = 0.2
 _RAISED = re.compile(r"^(?:Caused by: )?[\w.]*(?:Error|Exception): (.+)$", re.MULTILINE)
-"""Of the lines that Spark makes of Python's traceback and Java's, the last is what happened first."""
+"""Exception lines of Spark's combined Python and Java traceback; the last is the root cause."""
 
 
 @click.command()
@@ -108,7 +108,7 @@ def stream(
 
 @contextlib.contextmanager
 def _interruptible() -> Iterator[threading.Event]:
-    """Take note of Ctrl-C: Spark's own handler would speak to the JVM in the middle of what is said to it."""
+    """Record Ctrl-C in an event, because Spark's handler would interrupt a JVM call with another."""
     interrupted = threading.Event()
     before = signal.signal(signal.SIGINT, lambda *_: interrupted.set())
     try:

@@ -1,4 +1,4 @@
-"""What rules are expected to cost per event, for a dry run: the tuner's model over a sample of log events."""
+"""Estimate each rule's cost per event for a dry run, using the tuner's cost model."""
 
 from __future__ import annotations
 
@@ -57,11 +57,7 @@ def expected_costs(rules: Sequence[Rule], sample: EventSample | None) -> list[fl
 
 
 def sample_events(sources: Sequence[str], logsources_file: Path | None) -> EventSample:
-    """Return an even sample of the events of some log files, as the rules see them.
-
-    Every line has the same chance, however many there are (reservoir sampling), and the same files give the
-    same sample. A line that is no event costs itself.
-    """
+    """Return a seeded reservoir sample of normalised log events, skipping invalid lines."""
     from pubsub_cluster.protocol.batch import payload_from_dicts
     from pubsub_cluster.protocol.batch.decode import decode_payload
     from pubsub_cluster.readers.log_files import BadLine, parse_line

@@ -1,4 +1,4 @@
-"""``explain``: why a rule holds on an event, or does not, and which rules were near."""
+"""``explain``: show why a rule matches an event or not, and list near misses."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def _names_cluster() -> bool:
 
 
 def _is_expression(text: str) -> bool:
-    """Say whether a RULE can be no id: it reads as an expression, or looks like a mistyped one."""
+    """Return whether RULE is an expression, possibly mistyped, rather than an id."""
     from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.errors import PubSubError
     from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -211,7 +211,7 @@ def _explain_one(
 
 
 def _about(subject: Subject) -> dict[str, Any]:
-    """Return what is told of a rule beside its title."""
+    """Return a rule's id, level and validity for JSON output."""
     return {"rule_id": subject.id, "level": subject.level or None, "valid_now": subject.is_valid}
 
 
@@ -248,7 +248,7 @@ def _nearest(source: Source, values: Values, count: int, as_json: bool) -> list[
 
 
 def to_dict(explained: Explained) -> dict[str, Any]:
-    """Return an explanation as JSON can carry it."""
+    """Return an explanation as a JSON-serialisable dict."""
     from pubsub_cluster.language.expression import And, Atom, Not
     from pubsub_cluster.language.syntax.text_form import format_text
 

@@ -1,4 +1,4 @@
-"""Where ``explain`` finds what it explains: rules in files, or the catalogue of a running cluster."""
+"""Rule sources for ``explain``: files, or the catalogue of a running cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PROGRESS_STEP = 1_000
 
 
 class Subject(NamedTuple):
-    """What is shown of a rule or a subscription beside its expression.
+    """Display details of a rule or subscription.
 
     Attributes
     ----------
@@ -53,7 +53,7 @@ class Subject(NamedTuple):
 def sigma_form(
     renamed: dict[str, str], logsources_file: Path | None, schema: Schema | None = None
 ) -> EventForm:
-    """Return the form of log events that Sigma rules in a cluster of some schema are written for."""
+    """Return the event normalisation for Sigma rules under `schema`."""
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
     from pubsub_cluster.sigma_rules.detection.detector import EventForm
     from pubsub_cluster.sigma_rules.events import Normaliser
@@ -66,7 +66,7 @@ def sigma_form(
 
 
 class Source(Protocol):
-    """Rules or subscriptions, by keys of the source's own."""
+    """A collection of rules or subscriptions, identified by opaque keys."""
 
     schema: Schema
 
@@ -79,16 +79,16 @@ class Source(Protocol):
         ...
 
     def all(self) -> Iterator[tuple[Any, Expression]]:
-        """Yield all, one at a time."""
+        """Yield every key with its expression."""
         ...
 
     def subjects(self, keys: Iterable[Any]) -> list[Subject]:
-        """Return what to show of some that `all` has yielded."""
+        """Return the display details for keys yielded by `all`."""
         ...
 
 
 class RuleSource:
-    """The rules of some files.
+    """Rules read from files.
 
     Parameters
     ----------
@@ -136,7 +136,7 @@ class RuleSource:
         yield from enumerate(self._book.expressions)
 
     def subjects(self, keys: Iterable[Any]) -> list[Subject]:
-        """Return what to show of the rules at some positions."""
+        """Return the display details of the rules at the given positions."""
         rules = [self._book.rules[position] for position in keys]
         now_us = time.time_ns() // 1_000
         return [
@@ -196,10 +196,10 @@ class ClusterSource:
                     bar.advance(PROGRESS_STEP)
 
     def subjects(self, keys: Iterable[Any]) -> list[Subject]:
-        """Return what to show of subscriptions by their ids."""
+        """Return the display details of the subscriptions with the given ids."""
         ids = list(keys)
         return [
-            # Removed since it was looked at: its id is all that is left to say.
+            # Only the id is known of a subscription removed since the scan.
             _subject(told) if isinstance(told, dict) else Subject(name, name, "", {})
             for name, told in zip(ids, self._client.describe_many(ids), strict=True)
         ]
@@ -218,7 +218,7 @@ class ClusterSource:
 
 
 def _subject(told: dict[str, Any]) -> Subject:
-    """Return what to show of a subscription, from what the cluster tells of it."""
+    """Convert the cluster's description of a subscription to a `Subject`."""
     from pubsub_cluster.sigma_rules.detection.rules import is_valid_at
 
     metadata = dict(told["metadata"] or {})

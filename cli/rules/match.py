@@ -26,12 +26,12 @@ LEVELS = ("critical", "high", "medium", "low", "informational")
 BAD_LINES_SHOWN_MAX = 20
 REFUSALS_SHOWN_MAX = 20
 COMPILER = "libllvmlite"
-"""Loads the kernels, and is then done with."""
+"""Library whose pages can be released once the kernels are loaded."""
 CSV_FIELDS = ("rule_id", "title", "level", "tags", "file", "line")
 
 
 def rules_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options that say which rules and how events are to be read."""
+    """Add ``--logsources``, ``--map-file`` and ``--map``."""
     for option in (
         click.option("--logsources", "logsources_file",
                      type=click.Path(path_type=Path, exists=True, dir_okay=False),
@@ -46,7 +46,7 @@ def rules_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def renames(maps: tuple[str, ...], map_file: Path | None) -> dict[str, str]:
-    """Return new names of fields by old ones; an option wins over the file."""
+    """Return the mapping of old to new field names; ``--map`` overrides the file."""
     import tomllib
 
     found: dict[str, str] = {}
@@ -150,7 +150,7 @@ def match(
 
 
 class _Run:
-    """One run: what it has found, and what it could not read."""
+    """Detections and error counts of one ``match`` command."""
 
     def __init__(self, book: RuleBook, on_found: Callable[[BookRule, str, int], None] | None) -> None:
         self.book = book
@@ -169,7 +169,7 @@ class _Run:
         engine = Engine(sampling=False)
         release_code_pages(COMPILER)
         matcher = EngineMatcher(engine, self.book)
-        # What loading leaves is here to stay: collections need not look at it again.
+        # The loaded rules live until exit, so exclude them from garbage collection.
         gc.collect()
         gc.freeze()
         release_memory()
@@ -192,7 +192,7 @@ class _Run:
                 bar.advance(round(block.stored_bytes), f"{detector.tally.event_count:,} events")
 
     def on_bad(self, bad: BadLine) -> None:
-        """Report a line or a file that cannot be read, while there are not too many."""
+        """Count an unreadable line or file, and report the first `BAD_LINES_SHOWN_MAX`."""
         self.bad_count += 1
         if self.bad_count <= BAD_LINES_SHOWN_MAX:
             place = f"{bad.file}:{bad.line}" if bad.line else bad.file
@@ -202,7 +202,7 @@ class _Run:
 
 
 def _detection_printer(as_json: bool, as_csv: bool) -> Callable[[BookRule, str, int], None] | None:
-    """Return what prints a detection as it is found; None where only totals are wanted."""
+    """Return a callback that prints each detection, or None for table output."""
     if as_json:
         return lambda rule, file, line: emit_json(
             {
@@ -236,7 +236,7 @@ def _say_refused(book: RuleBook) -> None:
 def _rows(totals: list[RuleTotal]) -> Iterator[list[Any]]:
     width = max(len(str(line)) for *_, line in totals)
     for rule, count, file, line in totals:
-        # A line is a name, not an amount: without separators, as `explain --line` takes it.
+        # No thousands separators, so that the number can be pasted into `explain --line`.
         yield [rule.level or None, count, rule.title, file, f"{line:>{width}}"]
 
 

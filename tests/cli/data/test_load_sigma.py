@@ -96,7 +96,7 @@ def test_a_dry_run_prices_rules_by_a_sample(folder: Path, tmp_path: Path) -> Non
     assert body["rules"][0]["expected_cost_ns"] > body["rules"][1]["expected_cost_ns"] > 0
     assert body["sampled_events"] == 51
     result = run(str(folder), "--dry-run", "--sample", str(log))
-    assert "an even sample of 51 events" in result.stderr and "1 line of the sample" in result.stderr
+    assert "a uniform sample of 51 events" in result.stderr and "1 line of the sample" in result.stderr
     assert "Statistics: none" in run(str(folder), "--dry-run").stderr
     assert run(str(folder), "--sample", str(log)).exit_code == 2
     (folder / "empty").mkdir()  # such as the other files of `--sample logs/*.zip`
