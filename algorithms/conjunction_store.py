@@ -15,9 +15,9 @@ from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
 from pubsub_cluster.language.arrays import I4, I8
 
-NOBODY = -1
+NO_OWNER = -1
 """Owner of a number that is free."""
-ROOM_LEAST = 64
+CAPACITY_MIN = 64
 
 
 class Parts(NamedTuple):
@@ -39,7 +39,7 @@ class ConjunctionStore:
     Attributes
     ----------
     owner : int64[room]
-        `NOBODY` where a number is free, and from `bound` on.
+        `NO_OWNER` where a number is free, and from `bound` on.
     size : int32[room]
         Number of predicates.
     predicates : PredicateIndex
@@ -112,7 +112,7 @@ class ConjunctionStore:
         conjunction = np.repeat(numbers, self.size[numbers])
         self.parts.remove(conjunction, predicate)
         self.predicates.remove_all(predicate)
-        self.owner[numbers], self.size[numbers] = NOBODY, 0
+        self.owner[numbers], self.size[numbers] = NO_OWNER, 0
         self._free += numbers.tolist()
         return Parts(conjunction, predicate)
 
@@ -121,8 +121,8 @@ class ConjunctionStore:
         freed = [self._free.pop() for _ in range(min(count, len(self._free)))]
         bound = self.bound + count - len(freed)
         if bound > len(self.owner):
-            more = max(ROOM_LEAST, bound - len(self.owner), len(self.owner) // 2)
-            self.owner = np.append(self.owner, np.full(more, NOBODY, np.int64))
+            more = max(CAPACITY_MIN, bound - len(self.owner), len(self.owner) // 2)
+            self.owner = np.append(self.owner, np.full(more, NO_OWNER, np.int64))
             self.size = np.append(self.size, np.zeros(more, np.int32))
         numbers = np.append(np.array(freed, np.int32), np.arange(self.bound, bound, dtype=np.int32))
         self.bound = bound
@@ -132,6 +132,6 @@ class ConjunctionStore:
         if self._numbers is None:
             self._numbers = defaultdict(list)
             for number, owner in enumerate(self.owner[: self.bound].tolist()):
-                if owner != NOBODY:
+                if owner != NO_OWNER:
                     self._numbers[owner].append(number)
         return self._numbers

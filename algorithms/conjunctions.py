@@ -18,7 +18,7 @@ from typing import NamedTuple, Protocol, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.dimensions import Dimensions, reason_against
+from pubsub_cluster.algorithms.dimensions import Dimensions, unsupported_reason
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
 from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.language.compiler.normalise import normalise
@@ -144,7 +144,7 @@ class ConjunctionMatcher(RowMatcher):
 
     def supports(self, expression: Expression) -> str | None:
         """See `interface.Matcher`."""
-        reason = reason_against(expression, self._schema, self._why_kind, CONJUNCTIONS_MAX)
+        reason = unsupported_reason(expression, self._schema, self._why_kind, CONJUNCTIONS_MAX)
         if reason is not None or self._refuses is None:
             return reason
         return self._refuses(columns_of({0: expression}, Dimensions(ABSENT), self._schema))

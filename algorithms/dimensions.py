@@ -35,12 +35,12 @@ class Rows(NamedTuple):
     Attributes
     ----------
     values : float64[events, dimensions]
-    is_odd : bool[events]
+    needs_fallback : bool[events]
         Events that cannot be encoded as a row.
     """
 
     values: F8
-    is_odd: npt.NDArray[np.bool_]
+    needs_fallback: npt.NDArray[np.bool_]
 
 
 class Dimensions:
@@ -85,27 +85,27 @@ class Dimensions:
     def rows(self, batch: RawBatch) -> Rows:
         """Return the events of a batch."""
         values = np.full((batch.event_count, self.count), self._absent)
-        is_odd = np.zeros(batch.event_count, np.bool_)
+        needs_fallback = np.zeros(batch.event_count, np.bool_)
         for name in dict.fromkeys(name for name, _ in self._dimension):
             entries = batch.attributes.get(name)
             if entries is not None:
-                is_odd |= self._fill(name, entries, values)
+                needs_fallback |= self._fill(name, entries, values)
             if batch.wide:
-                is_odd[[wide.event for wide in batch.wide.get(name, ())]] = True
-        is_odd[list(batch.refused)] = False
-        return Rows(values, is_odd)
+                needs_fallback[[wide.event for wide in batch.wide.get(name, ())]] = True
+        needs_fallback[list(batch.refused)] = False
+        return Rows(values, needs_fallback)
 
     def _fill(self, name: str, entries: AttributeEntries, values: F8) -> npt.NDArray[np.bool_]:
         """Write the values of one attribute; return which events are odd."""
         numbers, texts, booleans = entries
         count = np.zeros(len(values), np.int64)
-        is_odd = np.zeros(len(values), np.bool_)
+        needs_fallback = np.zeros(len(values), np.bool_)
         if numbers is not None:
             is_far = np.abs(numbers.part) >= 1.0
             value = np.where(is_far, numbers.part, numbers.whole + numbers.part)
             # A whole number that is no double; a fraction is whole + part without rounding, since it was one.
             is_rounded = (numbers.part == 0.0) & ~_is_double(numbers.whole)
-            is_odd[numbers.event[is_rounded | (value == self._absent)]] = True
+            needs_fallback[numbers.event[is_rounded | (value == self._absent)]] = True
             self._write((name, ValueKind.NUMBER), numbers.event, value, values)
             count += np.bincount(numbers.event, minlength=len(values))
         if texts is not None:
@@ -120,8 +120,8 @@ class Dimensions:
         if name in self._compared:
             for others in (texts, booleans):
                 if others is not None:
-                    is_odd[others.event] = True
-        return is_odd | (count > 1)
+                    needs_fallback[others.event] = True
+        return needs_fallback | (count > 1)
 
     def _write(self, key: tuple[str, ValueKind], event: Any, value: F8, values: F8) -> None:
         dimension = self._dimension.get(key)
@@ -142,7 +142,7 @@ def is_point(predicate: Predicate) -> bool:
     return predicate.lo == predicate.hi and not predicate.lo_open and not predicate.hi_open
 
 
-def reason_against(
+def unsupported_reason(
     expression: Expression, schema: Schema, why_not: Mapping[PredicateKind, str], parts_max: int
 ) -> str | None:
     """Return why a subscription is no disjunction of conjunctions of predicates on dimensions; None: it is.

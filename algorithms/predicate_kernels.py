@@ -17,7 +17,7 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COMPARISONS = 6
 LT, LE, EQ, NE, GE, GT = range(COMPARISONS)
-ROOM_LEAST = 4
+CAPACITY_MIN = 4
 
 
 @leaf
@@ -89,11 +89,11 @@ def satisfied_by(index: Any, row: Any, found: Any, counters: Any) -> Any:
 
 
 @leaf
-def _make_room(index: Any, slot: Any) -> Any:
+def _ensure_capacity(index: Any, slot: Any) -> Any:
     """Give a full slot twice the room; return False if the arena has none."""
     slots, constants, ids, top = index
     begin, size = slots[slot, 0], slots[slot, 1]
-    room = max(ROOM_LEAST, 2 * size)
+    room = max(CAPACITY_MIN, 2 * size)
     if top[0] + room > constants.shape[0]:
         return False
     moved = top[0]
@@ -119,7 +119,7 @@ def intern(index: Any, slot: Any, constant: Any, number: Any) -> Any:
     if low < begin + size and constants[low] == constant:
         return ids[low]
     if size == slots[slot, 2]:
-        if not _make_room(index, slot):
+        if not _ensure_capacity(index, slot):
             return -1
         low += slots[slot, 0] - begin
         begin = slots[slot, 0]

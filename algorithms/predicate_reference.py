@@ -6,7 +6,7 @@ import bisect
 from typing import Any
 
 from pubsub_cluster.algorithms.conjunctions import Comparison
-from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS, ROOM_LEAST
+from pubsub_cluster.algorithms.predicate_kernels import CAPACITY_MIN, COMPARISONS
 
 
 def satisfied_by(index: Any, row: Any, found: Any, counters: Any) -> int:
@@ -39,7 +39,7 @@ def intern(index: Any, slot: int, constant: float, number: int) -> int:
     if constant in known:
         return int(ids[begin + known.index(constant)])
     if size == room:
-        wider = max(ROOM_LEAST, 2 * size)
+        wider = max(CAPACITY_MIN, 2 * size)
         if top[0] + wider > len(constants):
             return -1
         moved = int(top[0])

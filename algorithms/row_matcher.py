@@ -90,11 +90,11 @@ class RowMatcher(ABC):
     def match(self, batch: RawBatch) -> Matches:
         """See `interface.Matcher`."""
         rows = self._dimensions.rows(batch)
-        is_regular = ~rows.is_odd
+        is_regular = ~rows.needs_fallback
         is_regular[list(batch.refused)] = False
         regular = np.flatnonzero(is_regular)
         event, handle = self._search(rows.values[regular])
-        odd = np.flatnonzero(rows.is_odd).tolist()
+        odd = np.flatnonzero(rows.needs_fallback).tolist()
         if odd:
             for known in self._expressions.keys() - self._tests.keys():
                 self._tests[known] = compile_expression(self._expressions[known], self._schema)

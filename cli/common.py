@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 import click
 
 from pubsub_cluster.cli.output.render import printable
-from pubsub_cluster.cli.output.timestamps import with_instants
+from pubsub_cluster.cli.output.timestamps import with_timestamps
 from pubsub_cluster.language.errors import PubSubError, WindowError, allowed, shown
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def error_text(error: PubSubError, title: str = "Error") -> str:
     """Format an error for the terminal: condition, seen, limit, remedy."""
     lines = f"{title}: {error.condition}.".splitlines()
     lines.extend(f"    {line}" for line in str(error.fields.get("picture", "")).splitlines())
-    seen = with_instants(error.seen) if isinstance(error, WindowError) else error.seen
+    seen = with_timestamps(error.seen) if isinstance(error, WindowError) else error.seen
     if seen is not None:
         items = seen if isinstance(seen, list | tuple) and seen else [seen]
         lines.append(f"  {'seen:':<9}{_short(', '.join(shown(item) for item in items))}")
@@ -86,32 +86,32 @@ def reporting(ctx: click.Context) -> Iterator[None]:
         ctx.exit(EXIT_INTERRUPTED)
     except BrokenPipeError:
         # The reader closed the pipe, as `| head` does.
-        say_no_more()
+        discard_stdout()
         ctx.exit(0)
     except OSError as error:
-        raise refused_by_the_system(error) from error
+        raise reported_os_error(error) from error
 
 
-def refused_by_the_system(error: OSError) -> ReportedError:
+def reported_os_error(error: OSError) -> ReportedError:
     """Convert an unexpected `OSError`, such as a full disk, into a reportable error.
 
     It goes only to standard error, because standard output may be what failed.
     """
     reason = error.strerror or str(error)
     if error.filename is None and error.errno in NO_OUTPUT:
-        say_no_more()
-        told = PubSubError(
+        discard_stdout()
+        reported = PubSubError(
             "the output cannot be written",
             seen=reason,
             remedy="Free some disk space, or redirect the output.",
         )
     else:
         what = "" if error.filename is None else f", at {os.fsdecode(error.filename)}"
-        told = PubSubError(f"a system call failed{what}", seen=reason)
-    return ReportedError(told)
+        reported = PubSubError(f"a system call failed{what}", seen=reason)
+    return ReportedError(reported)
 
 
-def say_no_more() -> None:
+def discard_stdout() -> None:
     """Redirect standard output to /dev/null, so that flushing it at exit cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
@@ -214,7 +214,7 @@ def is_running(data_dir: Path) -> bool:
 
 
 @contextlib.contextmanager
-def at_the_cluster(what: str) -> Iterator[None]:
+def continues_after_interrupt(what: str) -> Iterator[None]:
     """On Ctrl-C, point out that the operation `what` continues in the cluster."""
     try:
         yield

@@ -26,12 +26,12 @@ def _interrupt(signal_number: int, frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def _interrupt_again(told: sys.UnraisableHookArgs) -> None:
+def _interrupt_again(unraisable: sys.UnraisableHookArgs) -> None:
     """Re-raise an interrupt that was swallowed in a callback, as happens during imports."""
-    if told.exc_type is KeyboardInterrupt and _interrupted:
+    if unraisable.exc_type is KeyboardInterrupt and _interrupted:
         signal.setitimer(signal.ITIMER_REAL, AGAIN_S)
     else:
-        sys.__unraisablehook__(told)
+        sys.__unraisablehook__(unraisable)
 
 
 def run_interruptibly(load: Callable[[], Callable[[], int]]) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from pubsub_cluster.cli.common import EXIT_INTERRUPTED, note, refused_by_the_system, reporting, say_no_more
+from pubsub_cluster.cli.common import EXIT_INTERRUPTED, discard_stdout, note, reported_os_error, reporting
 from pubsub_cluster.cli.interrupts import run_interruptibly
 
 COMMANDS: dict[str, str] = {
@@ -77,7 +77,7 @@ class LazyGroup(click.Group):
         try:
             return super().make_context(*args, **extra)
         except BrokenPipeError:  # their reader has gone (`| head`)
-            say_no_more()
+            discard_stdout()
             raise click.exceptions.Exit(0) from None
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -115,9 +115,9 @@ def run() -> int:
         error.show()
         return error.exit_code
     except OSError as error:  # of what is printed before there is a command: help, the version
-        told = refused_by_the_system(error)
-        told.show()
-        return told.exit_code
+        reported = reported_os_error(error)
+        reported.show()
+        return reported.exit_code
     return code if isinstance(code, int) else 0
 
 

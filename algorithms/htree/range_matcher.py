@@ -9,7 +9,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.htree.range_core import RangeCore
 from pubsub_cluster.algorithms.htree.ranges import Ranges, grown
-from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, reason_against
+from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, unsupported_reason
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
 from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.expression import Expression
@@ -34,7 +34,7 @@ class RangeMatcher(RowMatcher):
 
     def supports(self, expression: Expression) -> str | None:
         """See `interface.Matcher`."""
-        return reason_against(expression, self._schema)
+        return unsupported_reason(expression, self._schema)
 
     def memory_bytes(self) -> int:
         """See `interface.Matcher`."""

@@ -132,7 +132,7 @@ class Hanson:
         # What can never hold is in no tree.
         chosen = chosen[hulls.lo[chosen] <= hulls.hi[chosen]]
         trees = self._trees(hulls.attribute[chosen])
-        self._make_room(end, len(chosen))
+        self._ensure_capacity(end, len(chosen))
         intervals = begin + hulls.place[chosen], trees, hulls.lo[chosen], hulls.hi[chosen]
         done = 0
         while done < len(chosen):
@@ -145,7 +145,7 @@ class Hanson:
         heads = self._links.reshape(-1)
         return self._keys, self._links, heads, self._marks, self._own, self._seen, self._sizes
 
-    def _make_room(self, places: int, more: int) -> None:
+    def _ensure_capacity(self, places: int, more: int) -> None:
         """Have room for the numbers of intervals, and for twice as many keys as there are new ones."""
         self._own = grown(self._own, places, -1)
         self._seen = grown(self._seen[0], places, -1), grown(self._seen[1], places, -1)

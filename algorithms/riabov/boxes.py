@@ -39,9 +39,9 @@ _WHY_KIND = {
 }
 
 
-def reason_against(expression: Expression, schema: Schema = EMPTY_SCHEMA) -> str | None:
+def unsupported_reason(expression: Expression, schema: Schema = EMPTY_SCHEMA) -> str | None:
     """Return why a subscription is no set of boxes; None where it is."""
-    return dimensions.reason_against(expression, schema, _WHY_KIND, BOXES_MAX)
+    return dimensions.unsupported_reason(expression, schema, _WHY_KIND, BOXES_MAX)
 
 
 def boxes_of(

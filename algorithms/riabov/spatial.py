@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
-from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, columns_of, reason_against
+from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, columns_of, unsupported_reason
 from pubsub_cluster.algorithms.riabov.packed_tree import Forest, Packer
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
 from pubsub_cluster.language.arrays import F8, I8
@@ -15,7 +15,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 
 class BoxMatcher(RowMatcher):
-    """Matches subscriptions that convert to boxes (see `boxes.reason_against`).
+    """Matches subscriptions that convert to boxes (see `boxes.unsupported_reason`).
 
     Parameters
     ----------
@@ -33,7 +33,7 @@ class BoxMatcher(RowMatcher):
 
     def supports(self, expression: Expression) -> str | None:
         """See `interface.Matcher`."""
-        return reason_against(expression, self._schema)
+        return unsupported_reason(expression, self._schema)
 
     def memory_bytes(self) -> int:
         """See `interface.Matcher`."""

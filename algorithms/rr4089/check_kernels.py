@@ -295,7 +295,7 @@ def match_events(held: Any, owner: Any, predicates: Any, stops: Any, work: Any, 
 
     Parameters
     ----------
-    held : Held
+    held : ClusterArrays
     owner : int64[subscriptions]
     predicates : int32[...]
     stops : int64[events + 1]

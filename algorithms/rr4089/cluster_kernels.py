@@ -27,13 +27,13 @@ START, CAPACITY, COUNT, REST, ACCESS, NEXT, EPOCH, CANDIDATE = range(8)
 """Columns of a cluster; `START` 0: it has no piece. The last two are the dynamic algorithm's."""
 ROW = 8
 ACCESSES, CLUSTERS, TABLES, KEYS = range(4)
-"""How many there are, in `Held.counts`; of tables: how many are looked up."""
+"""How many there are, in `ClusterArrays.counts`; of tables: how many are looked up."""
 ENTRIES_LEAST = 2
 BETTER = 1.0 - 1e-9
 """A cost must fall below this share of another to be called lower: products round."""
 
 
-class Held(NamedTuple):
+class ClusterArrays(NamedTuple):
     """The arrays that the cluster kernels read and update.
 
     Attributes

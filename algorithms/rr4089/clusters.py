@@ -18,7 +18,7 @@ from pubsub_cluster.algorithms.rr4089.statistics import Statistics
 from pubsub_cluster.language.arrays import F8, I4
 from pubsub_cluster.language.errors import CallerError
 
-ROOM_LEAST = 64
+CAPACITY_MIN = 64
 BITS = 62
 """Attributes that may be part of a table of several."""
 
@@ -35,7 +35,7 @@ class Clusters:
     ----------
     store : ConjunctionStore
     statistics : Statistics
-    held : Held
+    held : ClusterArrays
         A new one after any change.
     """
 
@@ -47,7 +47,7 @@ class Clusters:
         self._bits: dict[int, int] = {}
         self.bit: I4 = np.full(0, -1, np.int32)
         store = self.store
-        self.held = ck.Held(
+        self.held = ck.ClusterArrays(
             store.parts.arrays,
             np.full(0, -1, np.int32),
             np.zeros(0, np.int32),
@@ -55,14 +55,14 @@ class Clusters:
             store.predicates.comparison,
             np.zeros(0),
             np.full(0, -1, np.int32),
-            np.zeros((ROOM_LEAST, ck.ROW), np.int32),
-            np.full(ROOM_LEAST, -1, np.int32),
-            np.zeros((ROOM_LEAST, ck.ROW), np.int32),
-            np.zeros(ROOM_LEAST, np.int32),
+            np.zeros((CAPACITY_MIN, ck.ROW), np.int32),
+            np.full(CAPACITY_MIN, -1, np.int32),
+            np.zeros((CAPACITY_MIN, ck.ROW), np.int32),
+            np.zeros(CAPACITY_MIN, np.int32),
             np.zeros(1 + CLASSES, np.int64),
-            np.zeros((ROOM_LEAST, 1 + ck.WIDTH_MAX), np.int32),
-            np.zeros(ROOM_LEAST, np.int32),
-            np.zeros(ROOM_LEAST, np.int64),
+            np.zeros((CAPACITY_MIN, 1 + ck.WIDTH_MAX), np.int32),
+            np.zeros(CAPACITY_MIN, np.int32),
+            np.zeros(CAPACITY_MIN, np.int64),
             np.full(0, -1, np.int32),
             np.zeros(4, np.int64),
         )

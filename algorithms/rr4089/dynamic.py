@@ -25,7 +25,7 @@ from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
-NOBODY = np.zeros(0, np.int32)
+NO_OWNER = np.zeros(0, np.int32)
 
 
 class Thresholds(NamedTuple):
@@ -49,7 +49,7 @@ class Thresholds(NamedTuple):
 THRESHOLDS = Thresholds()
 
 
-class Done(NamedTuple):
+class MaintenanceLog(NamedTuple):
     """A record of the maintenance performed so far.
 
     Attributes
@@ -76,13 +76,13 @@ class Dynamic(Clustered):
     ----------
     thresholds : Thresholds
         May be replaced; holds from the next change on.
-    done : Done
+    done : MaintenanceLog
     """
 
     def __init__(self, thresholds: Thresholds = THRESHOLDS) -> None:
         super().__init__(PREFETCHED)
         self.thresholds = thresholds
-        self.done = Done([], [], 0)
+        self.done = MaintenanceLog([], [], 0)
         self._schemas = Schemas(self.clusters)
         self._epoch = 1
         self._seen = -1
@@ -102,7 +102,7 @@ class Dynamic(Clustered):
     def _settle(self, numbers: I4) -> None:
         self._schemas, self._epoch, self._seen = Schemas(self.clusters), 1, -1
         self.clusters.put(numbers)
-        self._changed(NOBODY, NOBODY)
+        self._changed(NO_OWNER, NO_OWNER)
 
     def _leaving(self, numbers: I4) -> None:
         self._schemas.weigh(self._in_candidates(numbers), -1)
@@ -154,7 +154,7 @@ class Dynamic(Clustered):
             new = high[held.clusters[high, ck.EPOCH] != self._epoch]
             held.clusters[new, ck.EPOCH] = self._epoch
             movers = self._schemas.better_off(self.clusters.members(new))
-            received = self._move(movers) if len(movers) else NOBODY
+            received = self._move(movers) if len(movers) else NO_OWNER
             held = self.clusters.held
             still = self._schemas.margins(high) >= self.thresholds.margin_max
             joined = high[still & (held.clusters[high, ck.CANDIDATE] == 0)]

@@ -47,7 +47,7 @@ def candidates_of(held: Any, satisfied: Any) -> list[int]:
 
     Parameters
     ----------
-    held : Held
+    held : ClusterArrays
     satisfied : int32[k]
         Predicates.
     """

@@ -79,7 +79,7 @@ def weigh(held: Any, bit: Any, schemas: Any, subscriptions: Any, begin: Any, how
 
     Parameters
     ----------
-    held : Held
+    held : ClusterArrays
     bit : int32[attributes]
         Bit of each attribute in masks, or -1.
     schemas : tuple

@@ -8,7 +8,7 @@ from pubsub_cluster.algorithms.rr4089 import schema_kernels as sk
 from pubsub_cluster.algorithms.rr4089.clusters import BITS, Clusters
 from pubsub_cluster.language.arrays import F8, I4, I8
 
-ROOM_LEAST = 1 << 8
+CAPACITY_MIN = 1 << 8
 
 
 class Schemas:
@@ -20,7 +20,7 @@ class Schemas:
 
     def clear(self) -> None:
         """Forget all."""
-        self._arrays = np.zeros(ROOM_LEAST, np.int64), np.zeros((ROOM_LEAST, 3)), np.zeros(1, np.int64)
+        self._arrays = np.zeros(CAPACITY_MIN, np.int64), np.zeros((CAPACITY_MIN, 3)), np.zeros(1, np.int64)
 
     def weigh(self, subscriptions: I4, sign: int) -> None:
         """Add subscriptions as they lie, or take them away again before they move."""

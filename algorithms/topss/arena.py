@@ -9,7 +9,7 @@ import numpy as np
 from pubsub_cluster.algorithms.topss.counting_kernels import repack
 from pubsub_cluster.language.arrays import I4, I8
 
-ROOM_LEAST = 1 << 10
+CAPACITY_MIN = 1 << 10
 SLACK = 4
 """An arena that is full is made so many times as long as the rooms of its lists."""
 
@@ -28,7 +28,7 @@ class Arena:
 
     def __init__(self, lists: int = 0) -> None:
         self.slots: I8 = np.zeros((lists, 3), np.int64)
-        self.ids: I4 = np.empty(ROOM_LEAST, np.int32)
+        self.ids: I4 = np.empty(CAPACITY_MIN, np.int32)
         self.top: I8 = np.zeros(1, np.int64)
 
     @property
@@ -50,7 +50,7 @@ class Arena:
     def repack(self, wanted: int) -> None:
         """Close the gaps, and have room for lists of `wanted` ids at the end."""
         room = int(self.slots[:, 2].sum())
-        packed = np.empty(max(ROOM_LEAST, SLACK * room, room + wanted), np.int32)
+        packed = np.empty(max(CAPACITY_MIN, SLACK * room, room + wanted), np.int32)
         self.top[0] = repack(self.arrays, packed)
         self.ids = packed
 

@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.topss.counting_kernels import WORD_BITS
-from pubsub_cluster.algorithms.topss.predicate_book import ROOM_LEAST
+from pubsub_cluster.algorithms.topss.predicate_book import CAPACITY_MIN
 from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.language.errors import CallerError
 
@@ -125,8 +125,8 @@ class Matrix(Association):
         rows, room = len(self._matrix), self.room
         if predicates <= rows and subscriptions <= room:
             return
-        wider = padded(max(subscriptions, 2 * room, ROOM_LEAST)) if subscriptions > room else room
-        longer = max(predicates, 2 * rows, ROOM_LEAST) if predicates > rows else rows
+        wider = padded(max(subscriptions, 2 * room, CAPACITY_MIN)) if subscriptions > room else room
+        longer = max(predicates, 2 * rows, CAPACITY_MIN) if predicates > rows else rows
         if self._bytes_of(longer, wider) > BYTES_MAX:
             longer, wider = max(rows, predicates), max(room, padded(subscriptions))
         matrix = self._new(longer, wider)

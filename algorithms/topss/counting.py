@@ -17,7 +17,7 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher, Conjunctions
 from pubsub_cluster.algorithms.topss.association import Association
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
-from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable, reason_against
+from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable, unsupported_reason
 from pubsub_cluster.algorithms.topss.recycled import SubscriptionIds
 from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.language.errors import CallerError
@@ -125,6 +125,6 @@ def counting_matcher(
 
     def refuses(conjunctions: Conjunctions) -> str | None:
         reason = _too_many(conjunctions)
-        return reason or (reason_against(conjunctions) if make_predicates is PredicateTable else None)
+        return reason or (unsupported_reason(conjunctions) if make_predicates is PredicateTable else None)
 
     return ConjunctionMatcher(name, lambda: Counting(make_predicates(), make_association()), schema, refuses)

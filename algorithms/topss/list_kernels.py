@@ -2,7 +2,7 @@
 
 `lists` is ``(int32[attributes * 6] heads, int32[room] following)``: list ``6 * attribute + comparison``
 begins with the predicate of number ``heads[...]``, `following` has each one's successor; `EMPTY` ends a list.
-The constants, ascending along a list, are those of the book (`predicate_book.Book`). Each kernel has its
+The constants, ascending along a list, are in `predicate_book.PredicateColumns`. Each kernel has its
 plain twin in `reference`.
 """
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.topss.list_kernels import COMPARISONS, add_all, evaluate, remove_all
-from pubsub_cluster.algorithms.topss.predicate_book import ROOM_LEAST, Predicates, new_book
+from pubsub_cluster.algorithms.topss.predicate_book import CAPACITY_MIN, Predicates, new_book
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY
 from pubsub_cluster.language.arrays import F8, I4, I8, U1
 
@@ -57,7 +57,7 @@ class OrderedLists(Predicates):
         rank[np.argsort(arrival)] = np.arange(count, dtype=np.int32)  # from place in the lists to number
         numbers = np.empty(len(order), np.int32)
         numbers[order] = rank[np.cumsum(is_first) - 1]
-        book = new_book(max(count, ROOM_LEAST))
+        book = new_book(max(count, CAPACITY_MIN))
         book.state[0] = count
         book.references[:count] = np.bincount(numbers, minlength=count)
         book.attribute[rank] = catalogue.attribute[arrival]
@@ -90,7 +90,7 @@ class OrderedLists(Predicates):
             done = add_all(lists, self.book, *columns, numbers, done, self.visited)
             if done == len(numbers):
                 return numbers
-            self._more_room()
+            self._grow()
             self._following = np.append(self._following, np.zeros_like(self._following))
 
     def remove(self, numbers: I4) -> None:

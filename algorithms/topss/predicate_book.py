@@ -15,13 +15,13 @@ import numpy.typing as npt
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.language.arrays import F8, I4, I8, U1
 
-ROOM_LEAST = 64
+CAPACITY_MIN = 64
 
 
 COLUMNS = (np.int32, np.int32, np.int32, np.int8, np.float64)
 
 
-class Book(NamedTuple):
+class PredicateColumns(NamedTuple):
     """Predicate columns indexed by id, as passed to kernels.
 
     Attributes
@@ -45,10 +45,10 @@ class Book(NamedTuple):
     constant: F8
 
 
-def new_book(room: int = ROOM_LEAST) -> Book:
+def new_book(room: int = CAPACITY_MIN) -> PredicateColumns:
     """Return one without predicates, with room for some."""
     columns: list[Any] = [np.zeros(room, one) for one in COLUMNS]
-    return Book(np.zeros(2, np.int64), *columns)
+    return PredicateColumns(np.zeros(2, np.int64), *columns)
 
 
 class Predicates(ABC):
@@ -109,7 +109,7 @@ class Predicates(ABC):
         self.evaluate(values, found, np.zeros(1, np.int64) if counters is None else counters)
         return found
 
-    def _more_room(self) -> None:
+    def _grow(self) -> None:
         """Double the book."""
         wider: list[Any] = [np.append(array, np.zeros_like(array)) for array in self.book[1:]]
-        self.book = Book(self.book.state, *wider)
+        self.book = PredicateColumns(self.book.state, *wider)

@@ -30,7 +30,7 @@ BYTES_MAX = 1 << 30
 PAPER_SLICES, ALL_SLICES = 4, 6
 
 
-def reason_against(conjunctions: Conjunctions) -> str | None:
+def unsupported_reason(conjunctions: Conjunctions) -> str | None:
     """Return why constants have no cell; None: they have."""
     constant = conjunctions.constant
     bad = constant[~((np.abs(constant) <= BOUND_MAX) & (np.floor(constant) == constant))]
@@ -80,7 +80,7 @@ class PredicateTable(Predicates):
         numbers = np.empty(len(more.attribute), np.int32)
         done = add_all(self._table, self.book, *columns, numbers, 0)
         while done < len(numbers):
-            self._more_room()
+            self._grow()
             done = add_all(self._table, self.book, *columns, numbers, done)
         return numbers
 
@@ -105,7 +105,7 @@ class PredicateTable(Predicates):
 
     def _fit(self, more: Conjunctions, exactly: bool) -> None:
         """Widen tables, and give them slices, as new predicates demand; then put all predicates back."""
-        reason = reason_against(more)
+        reason = unsupported_reason(more)
         if reason is not None:
             raise CallerError("a predicate has no place in a table", seen=reason, limit=BOUND_MAX)
         _, low, width, slices = self._directory.T

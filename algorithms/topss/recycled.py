@@ -9,7 +9,7 @@ import numpy as np
 
 from pubsub_cluster.language.arrays import I8
 
-ROOM_LEAST = 64
+CAPACITY_MIN = 64
 
 
 class SubscriptionIds:
@@ -49,7 +49,7 @@ class SubscriptionIds:
         numbers = [*again, *range(self.bound, self.bound + count - len(again))]
         self.bound += count - len(again)
         if self.bound > len(self.owner):
-            room = max(ROOM_LEAST, len(self.owner), self.bound - len(self.owner))
+            room = max(CAPACITY_MIN, len(self.owner), self.bound - len(self.owner))
             self.owner = np.append(self.owner, np.zeros(room, np.int64))
         self.owner[numbers] = owner
         if self._of is not None:

@@ -10,8 +10,8 @@ import click
 
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
-    at_the_cluster,
     cluster_options,
+    continues_after_interrupt,
     emit_json,
     json_option,
     note,
@@ -48,9 +48,9 @@ def backup(connect: Callable[[], Client], file: Path, as_json: bool) -> None:
     Example:
       pubsub-cluster backup /var/backups/subscriptions.packed
     """
-    with connect() as client, at_the_cluster("backup"):
+    with connect() as client, continues_after_interrupt("backup"):
         found = client.backup(file, timeout_s=WAIT_S_MAX)
-    _tell(found, "Backed up", file, as_json)
+    _print_result(found, "Backed up", file, as_json)
 
 
 @click.command()
@@ -71,9 +71,9 @@ def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool)
     """
     if not yes and not as_json:
         _confirm()
-    with connect() as client, at_the_cluster("restore"):
+    with connect() as client, continues_after_interrupt("restore"):
         found = client.restore(file, timeout_s=WAIT_S_MAX)
-    _tell(found, "Restored", file, as_json)
+    _print_result(found, "Restored", file, as_json)
 
 
 @click.command()
@@ -95,7 +95,7 @@ def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None
       pubsub-cluster verify
       pubsub-cluster verify --sample 100000 --json
     """
-    with connect() as client, at_the_cluster("verification"):
+    with connect() as client, continues_after_interrupt("verification"):
         found = client.verify(sample, timeout_s=WAIT_S_MAX)
     if as_json:
         emit_json(found)
@@ -124,7 +124,7 @@ def _confirm() -> None:
         raise click.Abort
 
 
-def _tell(found: dict[str, Any], verb: str, file: Path, as_json: bool) -> None:
+def _print_result(found: dict[str, Any], verb: str, file: Path, as_json: bool) -> None:
     if as_json:
         emit_json({"file": str(file.absolute()), **found})
         return

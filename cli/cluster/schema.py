@@ -50,7 +50,7 @@ def show(connect: Callable[[], Client], as_json: bool) -> None:
       pubsub-cluster schema show --json > schema.json
     """
     with connect() as client:
-        _tell(client.schema_show(), as_json)
+        _print_result(client.schema_show(), as_json)
 
 
 @schema.command("add-domain")
@@ -83,7 +83,7 @@ def add_domain(
 
     domain = Domain(name, DomainKind(kind), values, ordered)
     with connect() as client:
-        _tell(client.schema_add_domain(domain), as_json)
+        _print_result(client.schema_add_domain(domain), as_json)
 
 
 @schema.command("add-attribute")
@@ -101,7 +101,7 @@ def add_attribute(connect: Callable[[], Client], name: str, domain: str, unique:
       pubsub-cluster schema add-attribute kind --domain category
     """
     with connect() as client:
-        _tell(client.schema_add_attribute(name, domain, unique=unique), as_json)
+        _print_result(client.schema_add_attribute(name, domain, unique=unique), as_json)
 
 
 @schema.command("extend-type")
@@ -120,7 +120,7 @@ def extend_type(
       pubsub-cluster schema extend-type furniture material --multiple
     """
     with connect() as client:
-        _tell(client.schema_extend_type(event_type, attribute, multiple=multiple), as_json)
+        _print_result(client.schema_extend_type(event_type, attribute, multiple=multiple), as_json)
 
 
 @schema.command("add-type")
@@ -146,12 +146,12 @@ def add_type(
       pubsub-cluster schema add-type tagged --optional tag --multiple tag
     """
     with connect() as client:
-        _tell(
+        _print_result(
             client.schema_add_type(name, mandatory=mandatory, optional=optional, multiple=multiple), as_json
         )
 
 
-def _tell(found: Schema, as_json: bool) -> None:
+def _print_result(found: Schema, as_json: bool) -> None:
     if as_json:
         emit_json(found.to_json())
     else:
@@ -166,24 +166,24 @@ def page(found: Schema) -> str:
     else:
         lines.append("Event types:" if found.types.types else "Event types are enabled, but none is defined.")
         for each in found.types.types:
-            words = ", ".join(_attribute_in_words(item) for item in each.attributes)
+            words = ", ".join(_describe_attribute(item) for item in each.attributes)
             lines.append(f"  {each.name}: {words or 'no attributes'}")
     lines.append("Attributes:" if found.attributes else "No attributes are declared.")
-    lines += [f"  {each.name}: {_domain_in_words(each)}" for each in found.attributes]
+    lines += [f"  {each.name}: {_describe_domain(each)}" for each in found.attributes]
     if found.domains:
         lines.append("Domains:")
-        lines += [f"  {each.name}: {_domain_in_words(each.attribute(each.name))}" for each in found.domains]
+        lines += [f"  {each.name}: {_describe_domain(each.attribute(each.name))}" for each in found.domains]
     if found.closed and found.types is None:
         lines.append("Other attributes are refused.")
     return "\n".join(lines)
 
 
-def _attribute_in_words(item: TypeAttribute) -> str:
+def _describe_attribute(item: TypeAttribute) -> str:
     rules = ["optional"] * item.is_optional + ["multiple"] * item.is_multiple
     return f"{item.name} ({', '.join(rules)})" if rules else item.name
 
 
-def _domain_in_words(attribute: Attribute) -> str:
+def _describe_domain(attribute: Attribute) -> str:
     words = [str(attribute.domain), *["ordered"] * attribute.ordered, *["unique"] * attribute.unique]
     if attribute.values:
         shown = ", ".join(attribute.values[:VALUES_SHOWN])

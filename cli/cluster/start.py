@@ -171,20 +171,20 @@ def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
     from pubsub_cluster.language.errors import error_from_dict
 
     read_fd, write_fd = os.pipe()
-    told: dict[str, Any] = {}
+    report: dict[str, Any] = {}
 
-    def take_news() -> None:
-        with os.fdopen(read_fd, "rb") as news:
-            told.update(json.loads(news.readline() or b"{}"))
-        if "ready" in told:
-            _print_ready(config, told["ready"], as_json, "Ctrl-C stops it.")
+    def read_report() -> None:
+        with os.fdopen(read_fd, "rb") as pipe:
+            report.update(json.loads(pipe.readline() or b"{}"))
+        if "ready" in report:
+            _print_ready(config, report["ready"], as_json, "Ctrl-C stops it.")
 
-    reader = threading.Thread(target=take_news, daemon=True)
+    reader = threading.Thread(target=read_report, daemon=True)
     reader.start()
     exit_code = Supervisor(json.dumps(config.to_json()).encode(), write_fd).run()
     reader.join()
-    if "error" in told:
-        raise error_from_dict(told["error"])
+    if "error" in report:
+        raise error_from_dict(report["error"])
     return exit_code
 
 
@@ -198,7 +198,7 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
         log.replace(f"{log}.1")  # it may explain why the previous run ended
     module = SUPERVISOR_MODULE if supervise else COORDINATOR_MODULE
     read_fd, write_fd = os.pipe()
-    with os.fdopen(read_fd, "rb") as news, log.open("ab") as output:
+    with os.fdopen(read_fd, "rb") as pipe, log.open("ab") as output:
         child = subprocess.Popen(
             [sys.executable, "-m", module, "--ready-fd", str(write_fd)],
             stdin=subprocess.PIPE,
@@ -213,15 +213,17 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
             assert child.stdin is not None
             child.stdin.write(json.dumps(config.to_json()).encode())
             child.stdin.close()
-            line = _await_news(news, log)
+            line = _await_report(pipe, log)
         except BaseException:
-            child.terminate()  # Ctrl-C: a cluster that nobody was told about must not stay
+            child.terminate()  # Ctrl-C: do not leave an unannounced cluster running
             raise
-    told = json.loads(line) if line else {}
-    if "error" in told:
-        raise error_from_dict(told["error"])
-    if "ready" in told:
-        _print_ready(config, told["ready"], as_json, f"Stop it: pubsub-cluster stop --data {config.data_dir}")
+    report = json.loads(line) if line else {}
+    if "error" in report:
+        raise error_from_dict(report["error"])
+    if "ready" in report:
+        _print_ready(
+            config, report["ready"], as_json, f"Stop it: pubsub-cluster stop --data {config.data_dir}"
+        )
         return
     child.terminate()
     raise StartError(
@@ -232,7 +234,7 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
     )
 
 
-def _await_news(news: BinaryIO, log: Path) -> bytes:
+def _await_report(pipe: BinaryIO, log: Path) -> bytes:
     """Return the line that the coordinator writes when it is ready or cannot start; empty without any.
 
     Meanwhile the workers' compile progress is copied from the log to standard error.
@@ -243,14 +245,14 @@ def _await_news(news: BinaryIO, log: Path) -> bytes:
     shown = set()
     with log.open(errors="replace") as lines:
         while time.monotonic() < deadline_s:
-            has_news = select.select([news], [], [], POLL_S)[0]
+            is_readable = select.select([pipe], [], [], POLL_S)[0]
             for line in lines.readlines():
                 if PREFIX in line and line not in shown:
                     shown.add(line)
                     note(line.rstrip())
                     deadline_s = time.monotonic() + READY_WAIT_S_MAX
-            if has_news:
-                return news.readline()
+            if is_readable:
+                return pipe.readline()
     return b""
 
 

@@ -59,7 +59,7 @@ def stats(
 
 def _table(items: list[dict[str, Any]]) -> str:
     from pubsub_cluster.cli.output.render import label, table, terminal_width
-    from pubsub_cluster.cli.output.timestamps import instant_text
+    from pubsub_cluster.cli.output.timestamps import format_timestamp
 
     rows = []
     for item in items:
@@ -68,6 +68,6 @@ def _table(items: list[dict[str, Any]]) -> str:
             if name in shown:
                 shown[name] = str(shown[name])  # a name, not an amount
         if shown.get("last_match") is not None:
-            shown["last_match"] = instant_text(shown["last_match"])
+            shown["last_match"] = format_timestamp(shown["last_match"])
         rows.append(list(shown.values()))
     return table([label(name) for name in items[0]], rows, width_max=terminal_width())

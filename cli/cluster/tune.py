@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from pubsub_cluster.cli.cluster.tune_statistics import import_statistics, statistics_in_words
-from pubsub_cluster.cli.common import at_the_cluster, cluster_options, emit_json, json_option
+from pubsub_cluster.cli.cluster.tune_statistics import describe_statistics, import_statistics
+from pubsub_cluster.cli.common import cluster_options, continues_after_interrupt, emit_json, json_option
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,7 +25,7 @@ UNITS = {
     "_cost_per_event": " ns",
     "_cost_of_slots": " ns",
 }
-WORDS = {
+LABELS = {
     "pending": "pending generation",
     "in_use": "batches in flight by generation",
     "base_rows": "subscriptions in the layout",
@@ -129,7 +129,7 @@ def now(connect: Callable[[], Client], wait: bool, as_json: bool) -> None:
       pubsub-cluster tune now
       pubsub-cluster tune now --no-wait
     """
-    with connect() as client, at_the_cluster("build"):
+    with connect() as client, continues_after_interrupt("build"):
         asked = client.tune_now()
         built = await_generation(client, int(asked["generation"])) if wait else None
     if as_json:
@@ -215,17 +215,17 @@ def show_settings(settings: dict[str, Any], as_json: bool) -> None:
     if as_json:
         emit_json(settings)
     else:
-        click.echo(fields(settings_in_words(settings)))
+        click.echo(fields(describe_settings(settings)))
 
 
-def settings_in_words(settings: dict[str, Any]) -> dict[str, Any]:
+def describe_settings(settings: dict[str, Any]) -> dict[str, Any]:
     """Mark each setting as explicitly set or default."""
     was_set = settings.get("set", [])
     words: dict[str, Any] = {}
     for name, value in settings.items():
         if name in was_set:
-            told = f"{value:g}" if name != "tree" else "on" if value else "off"
-            words[name] = f"{told} (set)"
+            shown = f"{value:g}" if name != "tree" else "on" if value else "off"
+            words[name] = f"{shown} (set)"
         elif name != "set":
             words[name] = value if name == "frozen" else f"{value} (default)"
     return words
@@ -296,18 +296,18 @@ def await_generation(client: Client, before: int) -> dict[str, Any]:
         if current > before:
             return history.get(current) or {"generation": current}
         failed = [record for number, record in history.items() if number > before and "error" in record]
-        goes_on = f"Generation {current} stays active; see `pubsub-cluster tune show`."
+        still_active = f"Generation {current} stays active; see `pubsub-cluster tune show`."
         if failed:
             error = error_from_dict(failed[-1]["error"])
             raise ClusterError(
                 f"the new generation could not be built: {error.condition}",
                 seen=error.seen,
                 limit=error.limit,
-                remedy=f"{error.remedy or ''} {goes_on}".strip(),
+                remedy=f"{error.remedy or ''} {still_active}".strip(),
             )
         if time.monotonic() > until:
             raise ClusterError(
-                "timed out waiting for the new generation", limit=f"{WAIT_S_MAX:.0f} s", remedy=goes_on
+                "timed out waiting for the new generation", limit=f"{WAIT_S_MAX:.0f} s", remedy=still_active
             )
         time.sleep(POLL_S)
 
@@ -332,19 +332,19 @@ def page(found: dict[str, Any]) -> str:
     layout = dict(found.pop("layout", None) or {})
     settings = found.pop("settings", {})
     if "statistics" in found:
-        found["statistics"] = statistics_in_words(found["statistics"])
+        found["statistics"] = describe_statistics(found["statistics"])
     layout.pop("decisions", None)  # `tune log` has them
     for retired in ("tree_choice", "taken_over"):
         layout.pop(retired, None)
     tables = layout.pop("tables", [])
     history = found.pop("history", [])[-HISTORY_SHOWN:]
-    parts = [fields(_in_words(found))]
+    parts = [fields(_labelled(found))]
     if settings:
-        words = settings_in_words(settings)
+        words = describe_settings(settings)
         parts.append(f"  settings (change with `tune set`)\n{fields(words, '    ', are_words=False)}")
     if layout:
         layout.pop("generation", None)
-        parts.append(f"  active layout\n{fields(_in_words(layout), '    ')}")
+        parts.append(f"  active layout\n{fields(_labelled(layout), '    ')}")
     if tables:
         names = [name for name in TABLE_COLUMNS if name == "key" or any(name in found for found in tables)]
         rows = [[_table_cell(name, found) for name in names] for found in tables[:TABLES_SHOWN]]
@@ -369,8 +369,8 @@ def _table_cell(name: str, found: dict[str, Any]) -> Any:
     return ", ".join(f"{attribute}/{slices}" if slices else attribute for attribute, slices in parts)
 
 
-def _in_words(facts: dict[str, Any]) -> dict[str, Any]:
-    return {WORDS.get(name, name): _cell(name, value) for name, value in facts.items()}
+def _labelled(facts: dict[str, Any]) -> dict[str, Any]:
+    return {LABELS.get(name, name): _cell(name, value) for name, value in facts.items()}
 
 
 def _cell(name: str, value: Any) -> Any:

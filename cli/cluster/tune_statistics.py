@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
-from pubsub_cluster.cli.output.timestamps import instant_text
+from pubsub_cluster.cli.output.timestamps import format_timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,14 +41,14 @@ def import_statistics(connect: Callable[[], Client], folder: Path | None, clear:
     if as_json:
         emit_json({"statistics": found})
     else:
-        click.echo(f"Rebuilding the index with {statistics_in_words(found)}.")
+        click.echo(f"Rebuilding the index with {describe_statistics(found)}.")
 
 
-def statistics_in_words(found: dict[str, Any] | None) -> str:
+def describe_statistics(found: dict[str, Any] | None) -> str:
     """Return where the tuner's statistics come from."""
     from pubsub_cluster.cli.output.render import counted
 
     if found is None:
         return "a sample of the published events"
-    since = instant_text(found["imported_us"])
+    since = format_timestamp(found["imported_us"])
     return f"statistics of {counted(found['events'], 'event')}, imported from {found['source']} at {since}"

@@ -91,10 +91,10 @@ def listen(
                 )
             else:
                 named = zip(found.ids, found.handles, strict=True)
-                told = ", ".join(f"{name} (handle {handle})" for name, handle in named)
+                matched = ", ".join(f"{name} (handle {handle})" for name, handle in named)
                 event = msgspec.json.encode(found.event).decode()
                 place = f"{found.batch_id}[{found.event_index}]"
-                click.echo(printable(f"{place} -> {told or 'unmatched'}  {event}"))
+                click.echo(printable(f"{place} -> {matched or 'unmatched'}  {event}"))
             seen_count += 1
             if seen_count == count:
                 break

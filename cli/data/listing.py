@@ -50,15 +50,17 @@ def list_(connect: Callable[[], Client], ids: tuple[str, ...], owner: str | None
         asked = ids or (listed.id for listed in client.subscriptions())
         for found in described(client, asked):
             lines = []
-            for name, told in found:
-                if not isinstance(told, PubSubError):
-                    if owner is None or told["owner"] == owner:
-                        lines.append(line_of(told))
-                elif ids or not isinstance(told, UnknownIdError):  # else it was removed since it was listed
+            for name, description in found:
+                if not isinstance(description, PubSubError):
+                    if owner is None or description["owner"] == owner:
+                        lines.append(line_of(description))
+                elif ids or not isinstance(
+                    description, UnknownIdError
+                ):  # else it was removed since it was listed
                     is_complete = False
-                    note(error_text(told, title=f"Error: {name}"))
+                    note(error_text(description, title=f"Error: {name}"))
                     if as_json:
-                        lines.append({"id": name, "error": told.to_dict()})
+                        lines.append({"id": name, "error": description.to_dict()})
             emit_lines(lines)
     if not is_complete:
         raise SystemExit(EXIT_ERROR)
@@ -75,6 +77,6 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
         yield list(zip(some, results, strict=True))
 
 
-def line_of(told: dict[str, Any]) -> dict[str, Any]:
+def line_of(description: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of an output line, omitting the handle and unset values."""
-    return {key: told[key] for key in LINE_KEYS if told[key] is not None}
+    return {key: description[key] for key in LINE_KEYS if description[key] is not None}

@@ -41,7 +41,7 @@ ERRORS_KEPT_MAX = 10_000
 
 
 @dataclass(slots=True)
-class Tally:
+class LoadTotals:
     """Counts and errors for the lines up to `line_number`."""
 
     loaded_count: int = 0
@@ -61,17 +61,17 @@ def load_lines(
     client: Client,
     lines: Iterable[bytes],
     owner: str | None,
-    on_chunk: Callable[[int, Tally], None],
+    on_chunk: Callable[[int, LoadTotals], None],
     replace: bool = False,
-    tally: Tally | None = None,
-) -> Tally:
+    tally: LoadTotals | None = None,
+) -> LoadTotals:
     """Subscribe every line, calling ``on_chunk(bytes_read, tally)`` after each chunk.
 
     With `replace`, a line whose id exists updates that subscription. Pass a `tally` to keep the partial
     counts if this raises.
     """
-    tally = tally or Tally()
-    reading = _Reading(lines, owner, tally, keeps_items=replace)
+    tally = tally or LoadTotals()
+    reading = _ItemReader(lines, owner, tally, keeps_items=replace)
     # Reading overlaps with the requests in flight, also across chunks.
     coming = client.subscribe_stream(reading.items(), retained=0)
     while results := list(islice(coming, RESULTS_PER_CHUNK)):
@@ -90,10 +90,12 @@ def load_lines(
     return tally
 
 
-class _Reading:
+class _ItemReader:
     """Parses lines lazily and remembers the line numbers of the items in flight."""
 
-    def __init__(self, lines: Iterable[bytes], owner: str | None, tally: Tally, keeps_items: bool) -> None:
+    def __init__(
+        self, lines: Iterable[bytes], owner: str | None, tally: LoadTotals, keeps_items: bool
+    ) -> None:
         self._lines = lines
         self._owner = owner
         self._tally = tally
@@ -225,10 +227,10 @@ def load(
 def _load_file(
     connect: Callable[[], Client], file: BinaryIO, owner: str | None, replace: bool, as_json: bool
 ) -> None:
-    begin, tally = time.monotonic(), Tally()
+    begin, tally = time.monotonic(), LoadTotals()
     with (
         connect() as client,
-        _told_when_it_ends_early(tally),
+        _report_partial_load(tally),
         Progress("Loading", size_bytes_of(file), "B") as bar,
         _rare_collections(),
     ):
@@ -264,7 +266,7 @@ def _load_file(
 
 
 @contextlib.contextmanager
-def _told_when_it_ends_early(tally: Tally) -> Iterator[None]:
+def _report_partial_load(tally: LoadTotals) -> Iterator[None]:
     """Report the acknowledged progress if an error or Ctrl-C interrupts a load."""
     try:
         yield
@@ -290,7 +292,7 @@ def _rare_collections() -> Iterator[None]:
         gc.set_threshold(*usual)
 
 
-def _report(tally: Tally, others: str) -> None:
+def _report(tally: LoadTotals, others: str) -> None:
     """Print the refused lines, then a summary that ends with `others`."""
     for number, error in tally.errors[:ERRORS_SHOWN_MAX]:
         note(error_text(error, title=f"Line {number}"))

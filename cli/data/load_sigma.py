@@ -77,8 +77,8 @@ def show_rules(
     event_count = 0 if sample is None else sample.event_count
     if as_json:
         report = _report(found, [rule for rule, _ in priced], {}, 0.0)
-        for told, (_, cost) in zip(report["rules"], priced, strict=True):
-            told["expected_cost_ns"] = cost
+        for entry, (_, cost) in zip(report["rules"], priced, strict=True):
+            entry["expected_cost_ns"] = cost
         emit_json({**report, "sampled_events": event_count})
         return
     rows = [_row(rule, cost) for rule, cost in priced]

@@ -30,7 +30,7 @@ OFFSET_SIZE_BYTES = 8
 """Size of one offset; a batch of n events stores n + 1 of them."""
 
 
-class Piece(NamedTuple):
+class Batch(NamedTuple):
     """One batch of a file.
 
     Attributes
@@ -68,7 +68,7 @@ def normalised_lines(lines: Iterable[bytes], form: EventForm) -> Iterator[bytes]
         is_first = is_first and not line.strip()
 
 
-def read_batches(file: Iterable[bytes], events_per_batch: int, size_bytes_max: int) -> Iterator[Piece]:
+def read_batches(file: Iterable[bytes], events_per_batch: int, size_bytes_max: int) -> Iterator[Batch]:
     """Split a file into JSON batches; an oversized event gets a batch of its own.
 
     The file is a JSON array or has one event per line. Invalid lines are sent unchanged, for the cluster to
@@ -92,11 +92,11 @@ def read_batches(file: Iterable[bytes], events_per_batch: int, size_bytes_max: i
                 remedy="Write one array of events, or one event per line.",
             ) from None
         for some in _cut(((0, event) for event in events), events_per_batch, size_bytes_max):
-            yield Piece(b"[" + b",".join(event for _, event in some) + b"]", [])
+            yield Batch(b"[" + b",".join(event for _, event in some) + b"]", [])
         return
     for some in _cut(chain([first], lines), events_per_batch, size_bytes_max):
         data = b"\n".join(line.rstrip(b"\r\n") for _, line in some) + b"\n"
-        yield Piece(data, [number for number, _ in some])
+        yield Batch(data, [number for number, _ in some])
 
 
 def _numbered(file: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
@@ -134,12 +134,12 @@ def _cut(
         yield group
 
 
-def _published(client: Client, piece: Piece, **how: Any) -> Matches:
+def _published(client: Client, batch: Batch, **how: Any) -> Matches:
     """Publish a batch, reporting an oversized event like any other refused event."""
     from pubsub_cluster.client import Matches
 
     try:
-        return client.publish(piece.data, **how)
+        return client.publish(batch.data, **how)
     except LimitError as error:
         if error.fields.get("limit_name") != "batch_size_bytes_max":
             raise
@@ -201,9 +201,9 @@ def publish(
     with connect() as client:
         limits = client.hello()["limits"]
         events_max, size_bytes_max = limits["events_per_batch_max"], limits["batch_size_bytes_max"]
-        pieces = read_batches(lines, min(events_per_batch, events_max), size_bytes_max)
+        batches = read_batches(lines, min(events_per_batch, events_max), size_bytes_max)
         answer: AnswerName = "counts" if counts else "handles"
-        done = publish_all(client, pieces, as_json, answer=answer, ids=not counts, valid_until=until)
+        done = publish_all(client, batches, as_json, answer=answer, ids=not counts, valid_until=until)
     events, matched = counted(done.event_count, "event"), counted(done.match_count, "match", "matches")
     note(f"{events}, {matched}, {done.refused_count:,} refused.")
     if done.refused_count:
@@ -211,7 +211,7 @@ def publish(
 
 
 @dataclass(slots=True)
-class Tally:
+class PublishTotals:
     """Running totals of a publish command."""
 
     event_count: int = 0
@@ -219,7 +219,7 @@ class Tally:
     refused_count: int = 0
 
 
-def publish_all(client: Client, pieces: Iterable[Piece], as_json: bool, **how: Any) -> Tally:
+def publish_all(client: Client, batches: Iterable[Batch], as_json: bool, **how: Any) -> PublishTotals:
     """Publish batches and print their matches.
 
     Raises
@@ -228,37 +228,37 @@ def publish_all(client: Client, pieces: Iterable[Piece], as_json: bool, **how: A
         A whole batch was refused or reading failed. `fields` has the number of events published
         and the range of the failed batch.
     """
-    done = Tally()
-    piece: Piece | None = None
+    done = PublishTotals()
+    batch: Batch | None = None
     try:
-        for piece in pieces:
-            matches = _published(client, piece, **how)
-            for record in event_records(matches, done.event_count, piece.lines):
+        for batch in batches:
+            matches = _published(client, batch, **how)
+            for record in event_records(matches, done.event_count, batch.lines):
                 _print(record, as_json)
             done.event_count += matches.event_count
             done.match_count += matches.match_count
             done.refused_count += len(matches.refused)
-            piece = None
+            batch = None
     except PubSubError as error:
-        _say_where(error, piece, done.event_count)
+        _report_position(error, batch, done.event_count)
         raise
     return done
 
 
-def _say_where(error: PubSubError, piece: Piece | None, published_count: int) -> None:
+def _report_position(error: PubSubError, batch: Batch | None, published_count: int) -> None:
     """Print the position of a failure and add it to the error's fields."""
     before = f"{counted(published_count, 'event')} published before"
     error.fields["published_count"] = published_count
-    if piece is None:
+    if batch is None:
         note(f"{before}.")
         return
-    count = len(piece.lines) or len(msgspec.json.decode(piece.data, type=list[msgspec.Raw]))
+    count = len(batch.lines) or len(msgspec.json.decode(batch.data, type=list[msgspec.Raw]))
     first, last = published_count, published_count + count - 1
     error.fields |= {"first_event": first, "last_event": last}
     place = _span("event", first, last)
-    if piece.lines:
-        error.fields |= {"first_line": piece.lines[0], "last_line": piece.lines[-1]}
-        place = f"{_span('line', piece.lines[0], piece.lines[-1])} ({place})"
+    if batch.lines:
+        error.fields |= {"first_line": batch.lines[0], "last_line": batch.lines[-1]}
+        place = f"{_span('line', batch.lines[0], batch.lines[-1])} ({place})"
     note(f"Not published or not acknowledged: {place}; {before}.")
 
 

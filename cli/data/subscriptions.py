@@ -135,8 +135,8 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
         note("Note: this subscription can never match any event.")
     if made.retained.error is not None:
         note(error_text(made.retained.error, title="Warning"))
-    for told in made.retained.events:
-        emit_json(told["event"])
+    for entry in made.retained.events:
+        emit_json(entry["event"])
     if made.retained.count:
         events = counted(made.retained.count, "retained event")
         note(f"It matches {events}; the last {len(made.retained.events):,} are shown.")

@@ -92,7 +92,7 @@ def alerts_of_subscriptions(folder: Path) -> list[Alert]:
 
     table = pa.concat_tables(pq.read_table(path) for path in sorted(folder.glob("*.parquet"))).sort_by("id")
     # 200,000 alerts share a few thousand predicates, so intern them.
-    decode = json.JSONDecoder(object_pairs_hook=_Shared()).decode
+    decode = json.JSONDecoder(object_pairs_hook=_Interner()).decode
     columns = [table[name].to_pylist() for name in ("id", "owner", "expr", "metadata")]
     return [
         Alert(name, owner, decode(expression), json.loads(metadata)["sentence"])
@@ -100,7 +100,7 @@ def alerts_of_subscriptions(folder: Path) -> list[Alert]:
     ]
 
 
-class _Shared:
+class _Interner:
     """A JSON object hook that interns objects whose values are all scalars."""
 
     def __init__(self) -> None:

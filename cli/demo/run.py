@@ -151,10 +151,10 @@ def _prepare(options: DemoOptions, screen: Screen) -> prepared.Prepared | None:
         return None
     events, alerts = made.report["events"], made.report["alerts"]
     screen.say(f"{events['rows']:,} flights: {events['written']:,} events, {events['rejected']:,} rejected")
-    stand, fall = alerts["written"], alerts["rejected"]
-    screen.say(f"{alerts['read']:,} alerts generated: {stand:,} accepted, {fall:,} rejected")
-    _say_unknown(made.flights, screen)
-    _say_alerts(made.alerts, screen)
+    accepted, rejected = alerts["written"], alerts["rejected"]
+    screen.say(f"{alerts['read']:,} alerts generated: {accepted:,} accepted, {rejected:,} rejected")
+    _print_missing_share(made.flights, screen)
+    _print_alerts(made.alerts, screen)
     screen.took()
     return made
 
@@ -162,12 +162,12 @@ def _prepare(options: DemoOptions, screen: Screen) -> prepared.Prepared | None:
 def _read(screen: Screen) -> Flights:
     screen.step("Data", "the flights of 2013, joined with airports, airlines, planes and hourly weather.")
     flights = read_flights()
-    _say_unknown(flights, screen)
+    _print_missing_share(flights, screen)
     screen.took()
     return flights
 
 
-def _say_unknown(flights: Flights, screen: Screen) -> None:
+def _print_missing_share(flights: Flights, screen: Screen) -> None:
     count = len(flights)
     missing = sum(int(np.ma.getmaskarray(values).sum()) for values in flights.numbers.values())
     missing += sum(int((column.codes < 0).sum()) for column in flights.texts.values())
@@ -180,12 +180,12 @@ def _draw(options: DemoOptions, flights: Flights, screen: Screen) -> list[Alert]
         "Alerts", f"generated from the flights (seed {options.seed}); one in five has a NOT or an OR."
     )
     alerts = draw_alerts(flights, options.alert_count, options.seed)
-    _say_alerts(alerts, screen)
+    _print_alerts(alerts, screen)
     screen.took()
     return alerts
 
 
-def _say_alerts(alerts: list[Alert], screen: Screen) -> None:
+def _print_alerts(alerts: list[Alert], screen: Screen) -> None:
     gc.freeze()  # a million small objects that live to the end need not be looked at again and again
     owners = len({alert.owner for alert in alerts})
     screen.say(f"{len(alerts):,} alerts of {owners:,} owners, such as")

@@ -153,21 +153,23 @@ def _sample_tasks(
     tasks = []
     for first in range(0, len(sampled), FLIGHTS_PER_TASK):
         some = sampled[first : first + FLIGHTS_PER_TASK]
-        told = [reported.of(idx) for idx in some]
-        extra = [[(a, alerts[a].expr if a >= 0 else {}) for a in found if a not in sample] for found in told]
-        inside = [[a for a in found if a in sample] for found in told]
+        actual = [reported.of(idx) for idx in some]
+        extra = [
+            [(a, alerts[a].expr if a >= 0 else {}) for a in found if a not in sample] for found in actual
+        ]
+        inside = [[a for a in found if a in sample] for found in actual]
         tasks.append(Task([flights.event(idx) for idx in some], some, None, [], inside, extra))
     return tasks
 
 
 def _full_tasks(flights: Flights, alerts: list[Alert], reported: Reported, full: list[int]) -> list[Task]:
     events = [flights.event(idx) for idx in full]
-    told = [reported.of(idx) for idx in full]
-    unknown: list[list[tuple[int, dict[str, Any]]]] = [[(a, {}) for a in found if a < 0] for found in told]
+    actual = [reported.of(idx) for idx in full]
+    unknown: list[list[tuple[int, dict[str, Any]]]] = [[(a, {}) for a in found if a < 0] for found in actual]
     tasks = []
     for first in range(0, len(alerts), ALERTS_PER_TASK):
         chosen = list(range(first, min(first + ALERTS_PER_TASK, len(alerts))))
-        inside = [[a for a in found if first <= a < first + ALERTS_PER_TASK] for found in told]
+        inside = [[a for a in found if first <= a < first + ALERTS_PER_TASK] for found in actual]
         expressions = [alerts[idx].expr for idx in chosen]
         tasks.append(
             Task(events, full, chosen, expressions, inside, unknown if first == 0 else [[]] * len(full))
@@ -175,7 +177,7 @@ def _full_tasks(flights: Flights, alerts: list[Alert], reported: Reported, full:
     return tasks
 
 
-class _Shared(NamedTuple):
+class _ProcessState(NamedTuple):
     """State that a pool process keeps between tasks."""
 
     schema: Schema
@@ -183,7 +185,7 @@ class _Shared(NamedTuple):
     sample_count: int
 
 
-_shared: _Shared | None = None
+_shared: _ProcessState | None = None
 
 
 def _prepare(schema: Schema, sample: list[int], expressions: list[dict[str, Any]]) -> None:
@@ -191,7 +193,7 @@ def _prepare(schema: Schema, sample: list[int], expressions: list[dict[str, Any]
     global _shared
     gc.disable()  # matchers are functions without cycles; scanning them doubles the time
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the parent's to handle
-    _shared = _Shared(schema, _matcher(schema, sample, expressions), len(sample))
+    _shared = _ProcessState(schema, _matcher(schema, sample, expressions), len(sample))
 
 
 def check_task(task: Task) -> tuple[int, list[tuple[int, int]]]:
@@ -203,14 +205,14 @@ def check_task(task: Task) -> tuple[int, list[tuple[int, int]]]:
         alert_count = len(task.alert_idx)
     differing: list[tuple[int, int]] = []
     decided = 0
-    for flight_idx, event, told, extra in zip(
+    for flight_idx, event, actual, extra in zip(
         task.flight_idx, task.events, task.reported, task.extra, strict=True
     ):
         expected = {int(found) for found in matcher.match(event)}
         decided += alert_count + len(extra)
-        differing += [(flight_idx, a) for a in expected ^ set(told)]
+        differing += [(flight_idx, a) for a in expected ^ set(actual)]
         # A repeat in the list is a difference too: an alert is reported once per event.
-        times = Counter([*told, *(a for a, _ in extra)])
+        times = Counter([*actual, *(a for a, _ in extra)])
         differing += [(flight_idx, a) for a, count in times.items() if count > 1]
         differing += [(flight_idx, a) for a, expression in extra if a < 0 or not _holds(a, expression, event)]
     return decided, differing

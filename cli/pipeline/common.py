@@ -42,9 +42,9 @@ def spark_session(cores: int | None) -> Any:
     return get_session(cores)
 
 
-def tell_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:
+def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:
     """Print the first `REJECTS_SHOWN_MAX` rejects: file, row count, first row and reason."""
-    for told in rejects[:REJECTS_SHOWN_MAX]:
-        place = told["file"] or "the events"
-        first = f", first {told['first']}" if told["first"] is not None else ""
-        note(f"Rejected: {place}: {told['rows']:,} rows{first}: {told['reason']} ({told['seen']})")
+    for entry in rejects[:REJECTS_SHOWN_MAX]:
+        place = entry["file"] or "the events"
+        first = f", first {entry['first']}" if entry["first"] is not None else ""
+        note(f"Rejected: {place}: {entry['rows']:,} rows{first}: {entry['reason']} ({entry['seen']})")

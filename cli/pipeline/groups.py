@@ -104,7 +104,7 @@ def groups(
     refused = body["refused_events"]
     made = f"{counted(len(found.groups.size), 'group')} of {counted(found.owner_count, 'owner')} in {output}"
     note(f"{made}, {stages.seconds:.1f} s.")
-    _tell_rejected(rejected, refused)
+    _print_rejected(rejected, refused)
     if rejected or refused:
         ctx.exit(EXIT_ERROR)
 
@@ -132,7 +132,7 @@ def _print(found: Groups) -> None:
     )
 
 
-def _tell_rejected(rejected: list[RejectedFile], refused: int) -> None:
+def _print_rejected(rejected: list[RejectedFile], refused: int) -> None:
     for one in rejected:
         rows = "" if one.rows is None else f", {counted(one.rows, 'row')}"
         note(f"Rejected: {one.file}{rows}: {one.reason}")

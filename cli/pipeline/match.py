@@ -9,7 +9,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted
-from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
+from pubsub_cluster.cli.pipeline.common import cores_option, print_rejects, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.pipeline import output_kinds
@@ -84,7 +84,7 @@ def match(
     else:
         click.echo(f"{counted(summary['matches'], 'match', 'matches')} in {output / MATCHES_FOLDER}")
         note(f"{seconds:.1f} s.")
-    tell_rejects(summary["rejects"])
+    print_rejects(summary["rejects"])
     if summary["rejects"]:
         note(f"All rejects are in {output / REJECTS_FOLDER}")
         ctx.exit(EXIT_ERROR)

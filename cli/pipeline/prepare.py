@@ -267,7 +267,7 @@ def _report_events(found: Any, as_json: bool, seconds: float) -> None:
     rows = f"{counted(found.rows, 'row')} of {counted(found.files, 'file')}"
     click.echo(f"{rows}: {found.written:,} events, {found.rejected:,} rejected; {seconds:.1f} s.")
     click.echo(f"Events: {found.events}")
-    _say_rejected(found.reasons, found.rejects, found.bad_files)
+    _print_rejected(found.reasons, found.rejects, found.bad_files)
     if found.left_out:
         note(f"Ignored undeclared columns: {', '.join(found.left_out)}")
     if found.without_column:
@@ -281,10 +281,10 @@ def _report_subscriptions(found: Any, as_json: bool, seconds: float) -> None:
     read = f"{counted(found.read, 'subscription')} of {counted(found.files, 'file')}"
     click.echo(f"{read}: {found.written:,} written, {found.rejected:,} rejected; {seconds:.1f} s.")
     click.echo(f"Subscriptions: {found.subscriptions}")
-    _say_rejected(found.codes, found.rejects, found.bad_files)
+    _print_rejected(found.codes, found.rejects, found.bad_files)
 
 
-def _say_rejected(reasons: dict[str, int], rejects: str, bad_files: tuple[BadFile, ...]) -> None:
+def _print_rejected(reasons: dict[str, int], rejects: str, bad_files: tuple[BadFile, ...]) -> None:
     if not reasons:
         return
     click.echo(f"Rejects: {rejects}")

@@ -9,8 +9,8 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted, number, table, terminal_width
-from pubsub_cluster.cli.output.timestamps import instant_text
-from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
+from pubsub_cluster.cli.output.timestamps import format_timestamp
+from pubsub_cluster.cli.pipeline.common import cores_option, print_rejects, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -64,7 +64,7 @@ def statistics(
         found = count_files(session, list(events), schema, event_id=event_id)
         path = write_statistics(output, found, schema, events)
     seconds = stages.seconds
-    lines = [in_words(line, schema) for line in summarise(found.frequencies)]
+    lines = [with_display_values(line, schema) for line in summarise(found.frequencies)]
     count = found.frequencies.event_count
     if as_json:
         facts = {"events": count, "output": str(path), "seconds": seconds}
@@ -72,18 +72,18 @@ def statistics(
     else:
         click.echo(page(lines))
         note(f"{counted(count, 'event')} counted in {seconds:.1f} s: {path}")
-    tell_rejects(found.rejects)
+    print_rejects(found.rejects)
     if found.rejects:
         ctx.exit(EXIT_ERROR)
 
 
-def in_words(line: dict[str, Any], schema: Schema) -> dict[str, Any]:
+def with_display_values(line: dict[str, Any], schema: Schema) -> dict[str, Any]:
     """Return a line of the summary with values as their publishers write them."""
     declared = schema.get(line["attribute"])
     if declared is None:
         return line
     if declared.domain == "timestamp":
-        return {**line, "top": [[instant_text(value), share] for value, share in line["top"]]}
+        return {**line, "top": [[format_timestamp(value), share] for value, share in line["top"]]}
     if declared.values:
         return {**line, "top": [[declared.declared_text(value), share] for value, share in line["top"]]}
     return line

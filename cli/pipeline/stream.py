@@ -15,7 +15,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted
-from pubsub_cluster.cli.pipeline.common import cores_option, spark_session, tell_rejects
+from pubsub_cluster.cli.pipeline.common import cores_option, print_rejects, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline.outputs import check_stream_outputs
 
@@ -125,7 +125,7 @@ def _follow(
     from pubsub_cluster.pipeline.stream import QueryFailed
 
     logging.getLogger("py4j").addHandler(logging.NullHandler())  # it would print the traceback as well
-    logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # told here
+    logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     batches, has_rejects = 0, False
     ended = False
     while not ended and not interrupted.is_set():
@@ -147,7 +147,7 @@ def _follow(
 
 
 def _print(record: BatchRecord, as_json: bool) -> None:
-    tell_rejects(record.rejects)
+    print_rejects(record.rejects)
     if as_json:
         emit_json(record._asdict())
         return

@@ -200,8 +200,8 @@ class ClusterSource:
         ids = list(keys)
         return [
             # Only the id is known of a subscription removed since the scan.
-            _subject(told) if isinstance(told, dict) else Subject(name, name, "", {})
-            for name, told in zip(ids, self._client.describe_many(ids), strict=True)
+            _subject(description) if isinstance(description, dict) else Subject(name, name, "", {})
+            for name, description in zip(ids, self._client.describe_many(ids), strict=True)
         ]
 
     def _expression(self, written: Any) -> Expression:
@@ -217,19 +217,19 @@ class ClusterSource:
         return expression_from_json(written, limits)
 
 
-def _subject(told: dict[str, Any]) -> Subject:
+def _subject(description: dict[str, Any]) -> Subject:
     """Convert the cluster's description of a subscription to a `Subject`."""
     from pubsub_cluster.sigma_rules.detection.rules import is_valid_at
 
-    metadata = dict(told["metadata"] or {})
+    metadata = dict(description["metadata"] or {})
     title, level = metadata.pop("title", None), metadata.pop("level", None)
-    window = told["valid_from"], told["valid_until"]
-    details = {"owner": told["owner"], **_windows(*window)}
+    window = description["valid_from"], description["valid_until"]
+    details = {"owner": description["owner"], **_windows(*window)}
     for name, value in metadata.items():  # what the cluster knows is not for metadata to say
         details[f"metadata {name}" if name in OWN_DETAILS else name] = value
     return Subject(
-        told["id"],
-        title if isinstance(title, str) and title else told["id"],
+        description["id"],
+        title if isinstance(title, str) and title else description["id"],
         level if isinstance(level, str) else "",
         details,
         is_valid_at(window, time.time_ns() // 1_000),
@@ -237,7 +237,7 @@ def _subject(told: dict[str, Any]) -> Subject:
 
 
 def _windows(valid_from: int | None, valid_until: int | None) -> dict[str, Any]:
-    from pubsub_cluster.cli.output.timestamps import instant_text
+    from pubsub_cluster.cli.output.timestamps import format_timestamp
 
     window = {"valid_from": valid_from, "valid_until": valid_until}
-    return {name: instant_text(instant) for name, instant in window.items() if instant is not None}
+    return {name: format_timestamp(instant) for name, instant in window.items() if instant is not None}

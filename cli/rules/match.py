@@ -130,7 +130,7 @@ def match(
         book = book.at_least(min_level)
     every, book = book, book.valid_at(time.time_ns() // 1_000)
     invalid_count = len(every.rules) - len(book.rules)
-    _say_refused(book)
+    _print_refused(book)
     if not book.rules:  # that nothing is found would be read as a clean log
         note(
             f"Warning: there is no rule to match with: {len(book.refused):,} refused, "
@@ -225,7 +225,7 @@ def _detection_printer(as_json: bool, as_csv: bool) -> Callable[[BookRule, str, 
     return write
 
 
-def _say_refused(book: RuleBook) -> None:
+def _print_refused(book: RuleBook) -> None:
     for refusal in book.refused[:REFUSALS_SHOWN_MAX]:
         title = refusal.title or ("without a title" if book.is_sigma else "")
         note(f"Refused: {refusal.where}: {title}{': ' if title else ''}{refusal.reason}")

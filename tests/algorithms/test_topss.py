@@ -150,7 +150,7 @@ def test_kernels_do_as_their_references(
 
     with pytest.MonkeyPatch.context() as patch:
         # Everything is full soon, so that everything has to grow.
-        patch.setattr(arena, "ROOM_LEAST", 3)
+        patch.setattr(arena, "CAPACITY_MIN", 3)
         patch.setattr(predicate_book.new_book, "__defaults__", (1,))
         patch.setattr(association, "FOUND_LEAST", 1)
         compiled = story()

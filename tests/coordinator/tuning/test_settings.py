@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.cli.cluster.tune import settings_in_words
+from pubsub_cluster.cli.cluster.tune import describe_settings
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
@@ -90,11 +90,11 @@ def test_the_tree_setting_is_still_accepted_and_stored(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     assert first.knobs.told()["tree"] == "auto"
     first.knobs.tell_tuner()
-    assert settings_in_words(first.knobs.told())["tree"] == "auto (default)"
+    assert describe_settings(first.knobs.told())["tree"] == "auto (default)"
     for value, word in ((0, "off"), (1, "on")):
         first.knobs.set("tree", value)
         assert first.knobs.told()["tree"] == value
-        assert settings_in_words(first.knobs.told())["tree"] == f"{word} (set)"
+        assert describe_settings(first.knobs.told())["tree"] == f"{word} (set)"
     second = Parts(tmp_path)
     second.knobs.tell_tuner()
     assert second.knobs.told()["tree"] == 1
