@@ -1,4 +1,4 @@
-"""What an operator can set when a cluster starts; everything has a default that suits the machine."""
+"""Cluster start-up settings and their validation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pubsub_cluster.system.entry_points import engine_plugin
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
-DOUBLINGS_MAX = 16  # of a pause after failures: a float has no 2**1024, and an hour of them comes that far
+DOUBLINGS_MAX = 16  # caps exponential backoff, which would otherwise overflow a float
 EVENTS_PER_BATCH_CEILING = (
     1 << 20
 )  # `coordinator.notifications.shard_merge` orders (event, handle) in 64 bits
@@ -25,7 +25,7 @@ MINIMUMS: dict[str, float] = {
     "result_slot_bytes": 4_096,
     "retune_interval_s": 0.0,
     "task_timeout_s": 0.1,
-    "worker_silence_s": 2.0,  # an idle worker speaks every second
+    "worker_silence_s": 2.0,  # idle workers send a heartbeat every second
     "partitions": 1,
     "self_check_rows": 0,
     "retained_events_max": 1,
@@ -35,7 +35,7 @@ MINIMUMS: dict[str, float] = {
     "broadcast_ring_bytes": 1 << 16,
     "durable_receivers_max": 0,
 }
-MAXIMUMS: dict[str, float] = {"self_check_rows": 10_000}  # a check takes the tuner from its other work
+MAXIMUMS: dict[str, float] = {"self_check_rows": 10_000}  # checks delay the tuner's other work
 DURABILITIES = ("full", "normal")
 
 
@@ -50,60 +50,63 @@ class ClusterConfig:
     Attributes
     ----------
     data_dir : Path
-        Holds the durable store, the sockets and the lock; 0700, owned by the user.
+        Directory for stored data, sockets and the lock file. It must be owned by the user, with mode 0700.
     shards, replicas : int
-        ``workers = shards * replicas``. Shards divide the catalogue (latency), replicas the batches
-        (throughput).
+        The cluster runs ``shards * replicas`` workers. Shards split the subscriptions, which lowers latency.
+        Replicas match different batches in parallel, which raises throughput.
     pin : bool
-        Pin each worker to a CPU of its own of those that this process may use; more workers are not pinned.
+        Pin each worker to its own CPU. Workers beyond the number of available CPUs are not pinned.
     durability : str
-        ``full``: an acknowledged change survives a power loss; ``normal``: it survives a crash of any
-        process.
+        With ``full``, acknowledged changes survive a power loss. With ``normal``, they survive process
+        crashes only.
     limits : Limits
     schema : Schema
-        Declared attributes; others are allowed unless it is closed.
+        Attribute declarations. Undeclared attributes are allowed unless the schema is closed.
     slab_chunks : int
-        Batches that can be in the cluster at once.
+        Maximum number of batches in flight.
     result_slot_bytes : int
-        Bytes of one page of a worker's answer.
+        Size in bytes of each buffer in which a worker returns matches. Larger results are paged.
     retune_interval_s : float
-        Least time between two generations that are built for new statistics alone.
+        Minimum number of seconds between index rebuilds triggered only by new event statistics.
     task_timeout_s : float
-        A worker that is silent for so long on one task is replaced.
+        Seconds without a response after which a busy worker is restarted.
     worker_silence_s : float
-        An idle worker that is silent for so long is replaced; never sooner than after `task_timeout_s`.
+        Seconds without a heartbeat after which an idle worker is restarted. The effective timeout is the
+        larger of this value and `task_timeout_s`.
     self_check_rows : int
-        Subscriptions that one live event a second is checked against by brute force, at low priority; 0:
-        none. A wrong answer is logged as an alarm and shown by ``status``.
+        Number of subscriptions against which one live event per second is rechecked by brute force, at low
+        priority; 0 disables the check. Mismatches are logged and shown by ``status``.
     retained_events_max, retained_bytes_max : int
-        Events that are retained for new subscriptions (``valid_until``), and their bytes in memory; the
-        oldest are dropped beyond it.
+        Limits on the number and total bytes of events retained in memory for new subscriptions
+        (``valid_until``). The oldest events are dropped first.
     retained_age_s : float
-        An event is not retained for longer than this, whatever its validity.
+        Maximum number of seconds to retain an event, regardless of its ``valid_until``.
     snapshot_after : int
-        Changes since the last snapshot that are worth one once there are no more: half a second of a
-        restart, as it is set. While changes go on, a snapshot is due after ten times as many.
+        Number of subscription changes after which a snapshot is written, once changes pause. Under continuous
+        changes the threshold is at least ten times higher. Lower values shorten restarts.
     durable_receivers_max : int
-        Durable receivers, of all owners together.
+        Maximum number of durable receivers across all owners.
     durable_notifications_max, durable_bytes_max : int
-        Notifications that are kept for one durable receiver, and their bytes; the oldest are dropped beyond
-        it.
+        Limits on the number and total bytes of notifications stored per durable receiver. The oldest are
+        dropped first.
     durable_all_bytes_max : int
-        Bytes on the disk that are kept for all durable receivers together; the oldest are dropped beyond it.
+        Maximum bytes stored on disk for all durable receivers. The oldest notifications are dropped first.
     broadcast_ring_bytes : int
-        Shared memory for what is sent to groups of listeners; a reader that falls behind by more misses some.
+        Size in bytes of the shared-memory ring for multicast. A listener that falls further behind than this
+        loses notifications.
     injected_clock : bool
         Take the time of a batch from its ``at`` field (tests and replays only).
     partitions : int
-        Parts of a layout that are dealt to shards.
+        Number of index partitions to distribute among the shards.
     listen : str or None
-        ``tcp://host:port``: clients may connect there too, and the next port publishes records. Whoever
-        reaches it may do everything: for trusted networks only.
+        Additional client endpoint, ``tcp://host:port``. The next port is used for multicast. There is no
+        authentication, so use it only on trusted networks.
     engine : str
-        `layout`: the project's own. Else the name of a matcher of the papers, for small catalogues and
-        comparisons: at most 100,000 subscriptions, of its language; there is no tuning and no `restore`.
+        Matching engine: `layout`, or the name of an algorithm from the papers, for comparisons. Those hold at
+        most 100,000 subscriptions, may support only part of the language, and do not support tuning or
+        `restore`.
     layout : Path or None
-        A layout folder (``pipeline build``) that an empty data directory takes its subscriptions from.
+        Layout folder, written by ``pipeline build``, from which to initialise an empty data directory.
     """
 
     data_dir: Path
@@ -182,7 +185,7 @@ class ClusterConfig:
         return self.shards * self.replicas
 
     def to_json(self) -> dict[str, Any]:
-        """Return the settings as JSON can carry them (`ClusterConfig.from_json` reads it back)."""
+        """Return the settings as a JSON-serialisable dictionary; the inverse of `from_json`."""
         body = {name: getattr(self, name) for name in self.__dataclass_fields__}
         body["data_dir"] = str(self.data_dir)
         body["layout"] = None if self.layout is None else str(self.layout)
@@ -204,7 +207,7 @@ class ClusterConfig:
 
 
 def check_bounds(name: str, value: float, kind: type[PubSubError] = StartError) -> None:
-    """Raise an error of a kind when a setting is smaller or larger than it may be."""
+    """Raise `kind` if a setting is out of range."""
     least, most = MINIMUMS.get(name, 1), MAXIMUMS.get(name)
     if not value >= least:
         raise kind(f"the setting `{name}` is too small", seen=value, limit=f"at least {least:g}")

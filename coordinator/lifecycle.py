@@ -1,4 +1,4 @@
-"""A coordinator in this process, from its settings to its exit status."""
+"""Runs a coordinator in the current process, restarting it after a restore."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ def run_coordinator(
 ) -> int:
     """Run a cluster in this process until it is stopped; return the exit status.
 
-    When a backup has been restored, the coordinator ends as on a stop and another one begins with what is
-    durable then; clients see a restart. Parameters and errors are those of `Coordinator`.
+    After a restore, the coordinator shuts down and a new one starts from the restored data. Parameters and
+    errors are those of `Coordinator`.
     """
     set_time_slice(SHORT_SLICE_US)  # before there are any other threads
     lives: list[Coordinator] = []  # the present one
@@ -33,7 +33,7 @@ def run_coordinator(
         for life in lives:
             life.stop()
 
-    on_stop(stop)  # not in each life: that would keep the one before, and miss a signal between them
+    on_stop(stop)  # install once, so that no old coordinator is kept alive and no signal is missed
     jobs: dict[int, Job] = {}
     while True:
         lives = [Coordinator(config, on_ready, parent_pid, jobs)]
@@ -48,4 +48,4 @@ def run_coordinator(
         team = lives[0].scheduler.crew.team
         config = replace(config, shards=team.shards, replicas=team.replica_count)
         lives = []
-        gc.collect()  # its parts know each other, and a segment takes room until the last view of it is gone
+        gc.collect()  # reference cycles would keep the old segments mapped

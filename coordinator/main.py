@@ -1,9 +1,9 @@
-"""Run a coordinator as a process of its own: ``python -m pubsub_cluster.coordinator.main``.
+"""Entry point of the coordinator process: ``python -m pubsub_cluster.coordinator.main``.
 
-Used by `pubsub_cluster.Cluster` and by ``pubsub-cluster start --detach``. The settings come as JSON on
-standard input; one line of JSON goes to the descriptor of ``--ready-fd``: the status when every worker
-takes tasks, or the error that kept the cluster from starting. The exit status is 0 for a cluster that was
-stopped, `CANNOT_START` for one that was refused a start, and another one after a failure.
+Used by `pubsub_cluster.Cluster` and ``pubsub-cluster start --detach``. Reads the settings as JSON from
+standard input and writes one JSON line to ``--ready-fd``: the status once all workers are ready, or the
+start-up error. Exits with 0 after a requested stop, `CANNOT_START` after a start-up error, and another status
+after a failure.
 """
 
 from __future__ import annotations

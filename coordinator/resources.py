@@ -1,7 +1,7 @@
-"""Everything a coordinator holds on the machine: directory, lock, segments; taken in order, given back.
+"""Acquires and releases the coordinator's data directory, lock and shared-memory segments.
 
-What can be wrong with the machine is said here, before any process is started: a directory that
-another cluster uses or another user owns, a shared-memory file system that is too small.
+Environment problems, such as a directory in use or too little shared memory, are reported here before any
+child process starts.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
-"""Keep a coordinator running: ``python -m pubsub_cluster.coordinator.supervisor``, for ``start --supervise``.
+"""Restarts a crashed coordinator with exponential backoff (``start --supervise``).
 
-Takes the settings on standard input and the descriptor of ``--ready-fd`` as `coordinator.main` does, and
-hands both on. A coordinator that ends otherwise than by being told to is started again, after a pause that
-grows while it keeps ending soon. Where systemd, Docker or the like does that already, it is not needed: a
-coordinator that was told to stop ends with status 0, and with another one otherwise.
+Takes the same standard input and ``--ready-fd`` as `coordinator.main` and passes them on. The cluster exits
+with its supervisor, and the supervisor exits when the cluster is stopped.
 
-The cluster ends with its supervisor, and the supervisor with a cluster that was stopped.
+It is unnecessary under systemd or Docker: the coordinator exits with status 0 only after a requested stop.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Work that gives way: what share of the coordinator's time it gets beside everything else.
+"""Limits background work to a fraction of the coordinator's time.
 
-Such work is done in slices. After one, everybody else has some times as long as it took, even if there is
-nothing for the coordinator to do in that time: what it does not use, workers and clients do. Where there is
-always more of this work it has to be done, though, and what nobody asks the coordinator for is its time then.
+Work runs in slices, each followed by a pause proportional to its duration. A burst pauses even when the
+coordinator is otherwise idle, leaving CPU for workers and clients. Sustained work pauses only while other
+requests are waiting.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How large the caches of a processor are, for what is to stay in them."""
+"""Detects the CPU's L2 cache size."""
 
 from __future__ import annotations
 

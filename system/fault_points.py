@@ -1,11 +1,9 @@
-"""Named instants at which a test may kill a process: before and after each write and each message.
+"""Failpoints at which tests can kill a process, before or after a write or send.
 
-A function that writes or sends is marked with `fault_point`. Without the environment variable
-`VARIABLE`, which is read once, when this module is imported, the mark returns the function itself: nothing
-is added to a call. With it, the variable names a directory, and a process that comes by an instant looks
-there for a file of that name, ``before.store.write`` say. Whoever renames the file kills itself with SIGKILL:
-one process, once, and at a moment that the test chooses by making the file (``tests/faults/``). The new name
-ends with its pid, ``before.store.write.4711``.
+`fault_point` returns the function unchanged unless the environment variable named by `VARIABLE` is set at
+import. The variable names a directory in which a test arms a failpoint by creating a file such as
+``before.store.write``. The first process to reach it appends its pid to the file name and sends itself
+SIGKILL, so it fires exactly once. See ``tests/faults/``.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Starts a module behind everybody else: ``python -S gentle_start.py NICENESS PARENT MODULE ARGUMENTS``.
+"""Imports a module at low CPU priority, then runs its `main` at the original priority.
 
-A process that is to answer like all others later cannot be started behind them: without privileges priority
-is only ever lost. An interpreter started as usual takes 40 milliseconds of a processor until it has come to a
-line that could do something about that, and whoever answers meanwhile is late by as much. So this file is run
-by its path, without `site`, and imports next to nothing: after a few milliseconds a thread of low priority
-does the rest, up to the imports of the module, whose `main` is then called by the first thread.
+Usage: ``python -S low_priority.py NICENESS PARENT MODULE ARGUMENTS``.
+
+An unprivileged thread cannot regain priority, and normal interpreter start-up takes about 40 ms of CPU from
+running workers. This file is therefore run by path, without `site`, and does the imports in a temporary
+low-priority thread.
 """
 
 import os

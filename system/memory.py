@@ -1,7 +1,7 @@
-"""When freed memory goes back to the system: rarely by itself, and when it is told to.
+"""Controls when freed memory is returned to the operating system.
 
-A batch's arrays and messages have hundreds of kilobytes. By default the C library maps and unmaps memory for
-each of them, and touching it for the first time costs more than what is done with it.
+By default the C library maps and unmaps memory for each of a batch's large arrays, and the resulting page
+faults cost more than the work itself.
 """
 
 from __future__ import annotations

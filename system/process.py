@@ -1,7 +1,6 @@
-"""How a process takes its place: a child dies with its coordinator and is pinned early; all wake soon.
+"""Process set-up: exit with the parent, signals, CPU pinning and scheduling priority.
 
-Called first thing in a child's `main`, before numba is imported: numba reads the affinity mask when it
-is imported.
+Children must be pinned before importing Numba, which reads the affinity mask at import.
 """
 
 from __future__ import annotations

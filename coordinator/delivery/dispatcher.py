@@ -1,8 +1,8 @@
-"""Tells owners what a publication matched.
+"""Sends the matches of a publication to the owners of the subscriptions.
 
-Notifications to listeners are *live*: each has a bounded queue in its connection; what finds no room there is
-dropped, counted, and the receiver is told with the next one that does. What durable receivers are told is
-kept (`coordinator.delivery.durable.service`).
+Live delivery is best effort. Each connection has a bounded queue; notifications that do not fit are dropped,
+and the next delivered one carries the drop count. Notifications for durable receivers are stored instead
+(`coordinator.delivery.durable.service`).
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 NOTIFIED_SIZE_BYTES_MAX = 32 << 20
 MATCH_SIZE_BYTES = 32
 KEEP_ALIVE_S = 30.0
-Texts: TypeAlias = dict[int, bytes]  # of events, by their index
+Texts: TypeAlias = dict[int, bytes]  # event JSON by event index
 
 
 class Dispatcher:
-    """Who listens, and what is sent to them.
+    """Registers listeners and routes notifications to them.
 
     Parameters
     ----------
@@ -41,16 +41,16 @@ class Dispatcher:
         ``send(identity, frames) -> bool``; False when the connection's queue is full;
         raises `ConnectionError` when the connection is gone.
     multicast : Multicast, optional
-        Without it everybody is told by pushes.
+        If omitted, all delivery is by unicast.
 
     Attributes
     ----------
     sent, dropped : int
         Notifications since the start.
     durable : DurableService or None
-        Set once there is one.
+        Set after construction.
     unmatched : UnmatchedNotifier
-        Who listens for events that match nobody.
+        Listeners for unmatched events.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Dispatcher:
 
     @property
     def active(self) -> bool:
-        """True when somebody listens, or will."""
+        """Whether there are any listeners or durable receivers."""
         return self.listeners.count > 0 or self.keeps
 
     @property
@@ -84,9 +84,9 @@ class Dispatcher:
         Raises
         ------
         LimitError
-            There are too many listeners, none of whom has gone.
+            The listener limit is reached, even after removing disconnected ones.
         SegmentError
-            It takes records, and there is no room for their ring.
+            The multicast ring cannot be allocated.
         """
         if self.listeners.is_full:
             self.sweep()
@@ -97,29 +97,29 @@ class Dispatcher:
         return {"owner": owner, "number": heard.number, "sequence": sequence, "records": records}
 
     def unlisten(self, identity: bytes, owner: str) -> None:
-        """Stop telling a connection; one that does not listen is no error."""
+        """Remove a listener; idempotent."""
         number = self.listeners.remove(identity, owner)
         if number != NO_OWNER:
             self.multicast.membership.leaves(identity, number)
 
     def keep(self, owner: str, on: bool) -> None:
-        """Tell an owner that has durable receivers, or no longer for their sake."""
+        """Record whether an owner has durable receivers."""
         self.counters.begin(self.listeners.keep(owner, on), owner)
 
     def pushed(self, owner: str, notifications: int, size_bytes: int) -> None:
-        """A push went to an owner's durable receiver."""
+        """Count a push to a durable receiver."""
         self.sent += notifications
         self.counters.unicast(self.listeners.number_of(owner), notifications, size_bytes)
 
     def tick(self, now_s: float) -> None:
-        """Every now and then, find listeners whose connection is gone."""
+        """Run multicast timers and periodically remove disconnected listeners."""
         self.multicast.tick(now_s)
         if now_s - self._swept_at_s >= KEEP_ALIVE_S:
             self._swept_at_s = now_s
             self.sweep()
 
     def sweep(self) -> None:
-        """Send everybody a notification without events, and forget who is gone."""
+        """Send every listener an empty notification to detect closed connections."""
         for listener in self.listeners:
             self._push(listener, NO_OWNER, {"publisher": "", "batch_id": ""}, [])
         self.unmatched.sweep()
@@ -134,17 +134,17 @@ class Dispatcher:
         events_json: Callable[[list[int]], list[bytes]],
         locate: GroupLocator | None = None,
     ) -> int:
-        """Tell every listener its matches of one publication, each notification by one way.
+        """Send each listener its matches from one publication.
 
-        Each event is encoded once, whoever hears of it. When a publication would tell more than
-        `NOTIFIED_SIZE_BYTES_MAX`, the owners beyond are dropped and told so later.
+        Each event is encoded once. Notifications beyond `NOTIFIED_SIZE_BYTES_MAX` are dropped, and the loss
+        is reported later.
 
-        Returns the record that the publisher's answer waits for (`DurableService.keep`), 0: none.
+        Returns the outbox record that the publisher's reply must wait for, or 0.
 
         Raises
         ------
         BusyError, LimitError, StoreError
-            It cannot be kept for durable receivers; nobody was told.
+            The durable notifications cannot be stored; nothing was sent.
         """
         told = build_notifications(merged, self.listeners, catalogue, owner_count)
         if told is None:
@@ -169,7 +169,7 @@ class Dispatcher:
         fields: dict[str, Any],
         event_json: Texts,
     ) -> None:
-        """Tell by unicast what has not gone with a record, and who has not joined."""
+        """Unicast the notifications that multicast did not cover."""
         heard = gone * self.multicast.membership.joined_counts(told.number)
         self.sent += int(heard.sum())
         room_bytes = NOTIFIED_SIZE_BYTES_MAX
@@ -195,7 +195,7 @@ class Dispatcher:
         batch_id: str,
         event_json: Texts,
     ) -> int:
-        """Keep what owners with durable receivers are told."""
+        """Store the notifications of owners with durable receivers."""
         assert self.durable is not None
         places: dict[int, int] = {}
         parts: dict[str, list[Entry]] = {}
@@ -235,7 +235,7 @@ class Dispatcher:
 
 
 def _by_number(told: NotificationBatch, chosen: I8) -> Iterator[tuple[int, list[int]]]:
-    """Yield each number with those of its entries that are chosen, in order."""
+    """Yield each owner number with its selected entries, in order."""
     order = chosen[np.argsort(told.number[chosen], kind="stable")]
     if not len(order):
         return

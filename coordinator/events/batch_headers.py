@@ -1,9 +1,8 @@
-"""Forms of batches that are known: a publisher sends alike ones again and again.
+"""Caches validated batch headers, since publishers tend to repeat the same shape.
 
-A form is the header of a payload and the sizes of its buffers, as they came. It is read and checked once;
-from then on a batch of that form has only its buffers checked. Columns that have a number for every event
-may hold any bytes, so of such *dense* batches nothing is left to check but their size, their buffers are not
-taken apart, and several of one form can stand in a chunk as one batch.
+A shape is a payload header plus its buffer sizes. After the first batch of a shape, only the buffers need
+validation. In a *dense* batch every column has one number per event, so any bytes are valid: only the size is
+checked, and several such batches can be coalesced into one chunk.
 """
 
 from __future__ import annotations
@@ -22,22 +21,22 @@ from pubsub_cluster.shm.buffers.slab import ChunkHead, chunk_head
 
 FORMS_MAX = 256
 FORMS_SIZE_BYTES_MAX = 1 << 20
-"""Of the texts of all that are kept: what is made of them takes ten times as much."""
+"""Limit on cached header text; the parsed objects are about ten times larger."""
 FORM_KEPT_SIZE_BYTES_MAX = 1 << 16
 HEADS_SIZE_BYTES_MAX = 1 << 18
-"""Of the heads that a form keeps, one for each number of batches that went together."""
+"""Limit on the chunk heads cached per shape, one for each count of coalesced batches."""
 _ITEM_BYTES = {**INTEGER_BYTES, "float64": 8}
 
 
 class BatchShape:
-    """A form of batches.
+    """A validated batch header and its buffer sizes.
 
     Parameters
     ----------
     batch : dict
         Header of a payload, checked.
     sizes : list, optional
-        Of its buffers, where they stand in one frame; checked when they are used.
+        Buffer sizes if the buffers share one frame; validated on use.
 
     Attributes
     ----------
@@ -45,12 +44,12 @@ class BatchShape:
         The header, as JSON.
     event_count : int
     is_dense : bool
-        A single frame of `frame_bytes` bytes is a batch of this form, whatever it holds: columns of one
-        width, each filled up to a multiple of eight bytes.
+        Whether any frame of `frame_bytes` bytes is valid: the columns have equal width and are padded to
+        multiples of eight bytes.
     frame_bytes, part_bytes : int
-        Of a dense batch, and of each column in it without what fills it up.
+        Size of a dense batch, and of each column without padding.
     value_count : int
-        In all columns: what a worker makes of values does not depend on their width.
+        Total values in all columns; a worker's cost does not depend on their width.
     """
 
     def __init__(self, batch: dict[str, Any], sizes: list[Any] | None = None) -> None:
@@ -77,12 +76,12 @@ class BatchShape:
         self._heads_size_bytes = 0
 
     def check(self, frames: Sequence[Buffer], limits: Limits) -> int:
-        """Check the frames of a batch of this form; return the bytes of its buffers.
+        """Validate a batch's frames; return the total size of its buffers.
 
         Raises
         ------
         ProtocolError, LimitError
-            They are not what the header says.
+            The frames do not match the header.
         """
         if self.is_dense and len(frames) == 1 and len(frames[0]) == self.frame_bytes:
             size_bytes = self.part_bytes * len(self.batch["columns"])
@@ -91,11 +90,11 @@ class BatchShape:
         return check_buffers(self.batch, self.buffers(frames), limits)
 
     def buffers(self, frames: Sequence[Buffer]) -> Sequence[Buffer]:
-        """Return the buffers that stand in the frames."""
+        """Return the buffers contained in the frames."""
         return frames if self.sizes is None else unpacked(frames, self.sizes)
 
     def head(self, count: int) -> ChunkHead:
-        """Return the head of a chunk with `count` dense batches of this form as one."""
+        """Return the chunk head for `count` coalesced dense batches."""
         known = self._heads.get(count)
         if known is None:
             header_json = orjson.dumps({**self.batch, "event_count": count * self.event_count})
@@ -109,12 +108,12 @@ class BatchShape:
 
 
 class BatchShapeCache:
-    """The forms that were seen lately.
+    """A cache of recent batch shapes.
 
     Parameters
     ----------
     limits : Limits
-        That headers are checked against.
+        Limits for validating headers.
     """
 
     def __init__(self, limits: Limits) -> None:
@@ -123,12 +122,12 @@ class BatchShapeCache:
         self._size_bytes = 0
 
     def of(self, batch: msgspec.Raw, sizes: msgspec.Raw | msgspec.UnsetType) -> BatchShape:
-        """Return the form of a request, its fields ``batch`` and ``sizes`` as they came.
+        """Return the shape for a request's raw ``batch`` and ``sizes`` fields.
 
         Raises
         ------
         ProtocolError, LimitError
-            The header is not as it must be.
+            The header is invalid.
         """
         key = bytes(batch), b"" if sizes is msgspec.UNSET else bytes(sizes)
         form = self._known.get(key)

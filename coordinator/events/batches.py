@@ -1,9 +1,8 @@
-"""Batches of events, from the publisher's frames to its reply.
+"""The life cycle of a batch, from the publisher's frames to the reply.
 
-Every buffer and limit is checked, the events are placed into a chunk of the slab and bound to this moment;
-the scheduler has them matched; pages come back, are merged when every shard has answered, and become the
-publisher's reply and the owners' notifications. A batch here is one publication or a group of small ones
-(`coordinator.events.publish_queue`), which part again when it is answered.
+A batch is validated, copied into a slab chunk and bound to the current catalogue version and time. When every
+shard has returned its pages, they are merged into replies and notifications. A batch holds one publication or
+several coalesced ones (`coordinator.events.publish_queue`).
 """
 
 from __future__ import annotations
@@ -46,24 +45,24 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class OpenBatch(msgspec.Struct):
-    """What is kept of a batch until it is answered: one publication, or a group of small ones.
+    """A batch in flight: one publication or several coalesced ones.
 
     Attributes
     ----------
     group : list of Publication
         Their events follow one another in the batch.
     event_count : int
-        Events of all of them.
+        Total number of events.
     pages : dict of int to list of ShardPage
         By shard.
     refused : dict of int to dict
         Errors of refused events.
     catalogue : CatalogueReader
-        Of the batch's epoch: what the rows in its pages mean.
+        Catalogue of the batch's epoch, to which its result rows refer.
     match_count : int
         Rows in the pages; once merged, matches.
     merged : Merged or None
-        The answer, once every shard has given its part.
+        The result, once every shard has replied.
     """
 
     group: list[Publication]
@@ -84,7 +83,7 @@ Answered: TypeAlias = list[tuple[Publication, Reply]]
 
 
 class BatchService:
-    """Takes batches in and answers them.
+    """Validates and places batches, merges their results and builds the replies.
 
     Parameters
     ----------
@@ -115,14 +114,14 @@ class BatchService:
         self.open: dict[int, OpenBatch] = {}
 
     def key(self, request: PublishRequest) -> tuple[str, str, str]:
-        """Check who publishes what; return the key of the reply."""
+        """Validate the publisher and batch id; return the reply cache key."""
         header, limits = request.header, self._config.limits
         publisher = check_name(header.publisher, what="publisher", limits=limits, error=ProtocolError)
         batch_id = check_name(header.batch_id, what="batch id", limits=limits, error=ProtocolError)
         return ("batch", publisher, batch_id)
 
     def read(self, key: tuple[str, ...], request: PublishRequest) -> Publication:
-        """Check everything of a publish request that does not depend on the moment.
+        """Validate the parts of a publish request that do not depend on cluster state.
 
         Raises
         ------
@@ -153,12 +152,12 @@ class BatchService:
         return self._slab.free_count > 0
 
     def check_turn(self, publisher: str) -> None:
-        """Leave the last chunk to others when a publisher's own batches are on their way.
+        """Reserve the last free chunk for publishers with no batch in flight.
 
         Raises
         ------
         BusyError
-            They are.
+            One chunk is left and this publisher has a batch in flight.
         """
         if self._slab.free_count == 1 and any(
             [batch.group[0].key[1] == publisher for batch in self.open.values()]
@@ -167,7 +166,7 @@ class BatchService:
 
     @fault_point("slab.write")
     def place(self, group: list[Publication]) -> int:
-        """Place publications, one or several of the intake, into a chunk and return that.
+        """Copy publications into one chunk and return its index.
 
         Raises
         ------
@@ -209,7 +208,7 @@ class BatchService:
         Raises
         ------
         LimitError
-            The batch gives more matches than a batch may.
+            The batch exceeds the match limit.
         """
         batch = self.open[batch_no]
         limit = self._config.limits.matches_per_batch_max
@@ -228,14 +227,14 @@ class BatchService:
             batch.refused.update(refused)
 
     def discard_pages(self, batch_no: int, shard_idx: int) -> None:
-        """Forget what a dead worker had answered."""
+        """Discard a dead worker's partial results."""
         batch = self.open[batch_no]
         batch.match_count -= sum(len(page.rows) for page in batch.pages.pop(shard_idx, []))
 
     def done(self, batch_no: int) -> tuple[OpenBatch, Answered]:
-        """Merge a batch, tell its owners; return it with the replies, refusals when that fails.
+        """Merge a batch and notify owners; return the batch and its replies.
 
-        A defect of ours here costs this batch its answer, and nobody else anything.
+        An unexpected exception fails only this batch.
         """
         batch = self.open.pop(batch_no)
         try:
@@ -279,7 +278,7 @@ class BatchService:
         return self._notify(batch, publication, parts.part(number), Reply(fields, buffers))
 
     def close(self, batch_no: int) -> OpenBatch:
-        """Forget a batch without an answer; return it."""
+        """Remove and return a batch without replying."""
         return self.open.pop(batch_no)
 
     def payload(self, batch: OpenBatch) -> tuple[dict[str, Any], Sequence[Buffer]]:
@@ -305,7 +304,7 @@ class BatchService:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 
     def _notify(self, batch: OpenBatch, publication: Publication, merged: Merged, reply: Reply) -> Reply:
-        """Tell owners; return the reply, or a refusal where durable receivers would not learn of it."""
+        """Notify owners; return the reply, or an error if durable delivery failed."""
         _, publisher, batch_id = publication.key
         try:
             record = self._delivery.notify(

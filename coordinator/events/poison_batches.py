@@ -21,7 +21,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 def save_poison_batch(resources: Resources, batches: BatchService, batch_no: int) -> None:
     """Keep a batch that killed its worker twice, for diagnosis; at most `POISON_FILES_MAX` of them.
 
-    Keeping it is a courtesy: where the disk is full, it is not kept.
+    Best effort: a full disk is not an error.
     """
     folder = resources.data_dir / POISON_DIR
     path = folder / f"{resources.life}-{batch_no:09d}.batch"

@@ -1,17 +1,14 @@
-"""Publications that wait for room, and how small ones travel together.
+"""Queues small publications and coalesces them into batches.
 
-A request with a few events costs a batch of its own everything that a large batch costs once: a chunk, two
-messages, a wake-up of two processes, a call of every kernel. So while every worker has enough to do, small
-requests wait, and those that wait at the same time become one *group*: one chunk, one task, one merge. Rows
-go with rows of their format, dense columns with columns of their form (`coordinator.events.batch_headers`).
-What they are to their publishers does not change: each has its id, its reply, its refused events by its own
-index.
+Every batch has a fixed cost: a chunk, two messages, two process wake-ups and a call of each kernel. While the
+workers are busy, small requests therefore wait and are coalesced into a *group*. Rows combine with rows of
+the same format, and dense columns with the same shape. Each publication keeps its own id, reply and event
+indices.
 
-Publishers take turns, so that many publications of one keep a single one of another waiting for no longer
-than one of each; those of one publisher keep their order.
+Publishers are served round-robin, each in arrival order.
 
-A group is only a way to travel. If it comes to grief (too many matches, a worker that dies), nobody knows by
-whose fault: its members go out again, each *alone*, before anything newer, and each answers for itself.
+If a group fails (too many matches, a worker crash), the culprit is unknown. Its members are retried
+individually, ahead of newer requests.
 """
 
 from __future__ import annotations
@@ -32,32 +29,32 @@ SMALL_EVENTS_MAX = 64
 SMALL_SIZE_BYTES_MAX = 64 << 10
 GROUP_EVENTS_MAX = 512
 GROUP_COLUMNS_VALUES_MAX = 384 << 10
-"""Of one publication, too: some clients stack theirs (`client.batches.coalescing`)."""
+"""Also applies to one publication, since clients may coalesce too (`client.batches.coalescing`)."""
 WAITING_MAX = 4_096
 WAITING_SIZE_BYTES_MAX = 32 << 20
-OWN_SHARE = 0.5  # of both, for a publisher's second and later ones
+OWN_SHARE = 0.5  # fraction of both limits open to a publisher that is already queued
 BUSY_RETRY_AFTER_S = 0.005
 
 
 class Publication(msgspec.Struct):
-    """A checked request to publish, until it is answered.
+    """A validated publish request that awaits its reply.
 
     Attributes
     ----------
     key : tuple of str
-        Of its reply: its last parts are the publisher and the id of the batch.
+        Reply cache key, ending in the publisher and batch id.
     answer : Answer
     ids : bool
     at : int or None
-        Its time, where the clock is injected.
+        Timestamp, if the clock is injected.
     form : BatchShape
-        What its header says.
+        The parsed header.
     frames : sequence of bytes-like
         The buffers, or one frame that has them all.
     size_bytes : int
-        Of the buffers.
+        Total size of the buffers.
     alone : bool
-        It was in a group that failed, and is not put into another.
+        Set after its group failed, to prevent coalescing it again.
     valid_until : int or None
         Its events are retained until then.
     """
@@ -79,7 +76,7 @@ class Publication(msgspec.Struct):
 
     @property
     def small(self) -> bool:
-        """True when it may wait for company."""
+        """Whether it is small enough to coalesce."""
         form = self.form
         if form.is_dense:
             return form.value_count <= GROUP_COLUMNS_VALUES_MAX
@@ -90,28 +87,28 @@ class Publication(msgspec.Struct):
         )
 
     def goes_with(self, other: Publication) -> bool:
-        """Say whether the two may share a chunk, as far as their kind goes."""
+        """Return whether the two publications can be coalesced, ignoring size."""
         mine, others = self.form, other.form
         alike = mine is others or (mine.format == others.format and not (mine.is_dense or others.is_dense))
         return alike and self.at == other.at and not (self.alone or other.alone)
 
     @property
     def extent(self) -> int:
-        """How much of a group's room it takes: values of columns, events of rows.
+        """Size for the group limit: values for dense columns, events for rows.
 
-        An event of one or two columns counts as three: then the answer of a group fits into one page.
+        An event counts as at least three values, so that a group's result fits in one page.
         """
         form = self.form
         return max(form.value_count, 3 * form.event_count) if form.is_dense else form.event_count
 
 
 class PublishQueue:
-    """Small publications: in turn by publisher, of each in the order of their arrival.
+    """Small publications, served round-robin by publisher and FIFO within each.
 
     Parameters
     ----------
     group_size_bytes_max : int
-        Most bytes of all buffers of a group: it has to fit into a chunk.
+        Maximum total buffer size of a group, which must fit in a chunk.
     """
 
     def __init__(self, group_size_bytes_max: int) -> None:
@@ -121,16 +118,16 @@ class PublishQueue:
         self._count = self._size_bytes = 0
 
     def __len__(self) -> int:
-        """Return how many wait."""
+        """Return the number of queued publications."""
         return self._count
 
     def add(self, publication: Publication) -> None:
-        """Let a publication wait.
+        """Queue a publication.
 
         Raises
         ------
         BusyError
-            Too many wait: half of what there is room for is kept for the first one of each publisher.
+            The queue is full. Half of it is reserved for each publisher's first publication.
         """
         publisher = publication.key[1]
         line = self._waiting.get(publisher)
@@ -155,7 +152,7 @@ class PublishQueue:
         self._size_bytes += publication.size_bytes
 
     def put_back(self, group: Sequence[Publication]) -> None:
-        """Let the members of a failed group wait again, before all others and each alone."""
+        """Requeue the members of a failed group at the front, to be retried individually."""
         for publication in reversed(group):
             publication.alone = True
             self._returned.appendleft(publication)
@@ -163,7 +160,7 @@ class PublishQueue:
         self._count += len(group)
 
     def take(self) -> list[Publication]:
-        """Return the next group: those next in turn that can share a chunk; not to be called when empty."""
+        """Remove and return the next group; the queue must not be empty."""
         group = [self._returned.popleft()] if self._returned else self._next_group()
         self._count -= len(group)
         self._size_bytes -= sum([publication.size_bytes for publication in group])
@@ -175,7 +172,7 @@ class PublishQueue:
         group: list[Publication] = []
         room = GROUP_COLUMNS_VALUES_MAX if first.form.is_dense else GROUP_EVENTS_MAX
         room_bytes = self._group_size_bytes_max
-        passed: list[tuple[str, deque[Publication]]] = []  # cannot go with the first: they come first next
+        passed: list[tuple[str, deque[Publication]]] = []  # incompatible; first in line next time
         while lines:
             publisher, line = next(iter(lines.items()))
             publication = line[0]
@@ -199,7 +196,7 @@ class PublishQueue:
 
 
 def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
-    """Return header, as JSON, and buffers of the one payload with the events of a group of rows in turn."""
+    """Concatenate a group of row payloads; return the JSON header and buffers."""
     if len(group) == 1:
         return group[0].form.batch_json, group[0].buffers
     ends: list[np.ndarray[Any, Any]] = [np.zeros(1, np.int64)]

@@ -1,10 +1,9 @@
-"""Retained events as the coordinator sees them: the process that keeps them, and who waits for it.
+"""The coordinator's interface to the retainer process (`workers.retained.process`).
 
-The process (`workers.retained.process`) is started when the first batch with an end of validity comes. A
-batch is handed over when it and all such batches that were accepted before it are answered: the process takes
-what comes later for newer. A new subscription is asked about when it is durable, behind every batch that was
-accepted before it, and its sender's answer waits for that, nobody else's. When the process dies, what it
-retained is gone and counted, and everybody who waits is answered so.
+The process starts with the first batch that has `valid_until`. Batches are forwarded once matched, in
+acceptance order, because the retainer treats later arrivals as newer. A new subscription is queried once it
+is durable and all earlier batches are forwarded; only its own reply waits. If the process dies, its events
+are counted as lost and pending queries get an error.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from pubsub_cluster.workers.retained import messages as wire
 
 UNTAKEN_SIZE_BYTES_MAX = 64 << 20
 UNTAKEN_BATCHES_MAX = 8_192
-IN_FLIGHT_MAX = 256  # messages that the process has not answered: well below what its socket holds
+IN_FLIGHT_MAX = 256  # unanswered messages; well below the socket's high-water mark
 QUESTIONS_MAX = 1_024
 SILENCE_S_MAX = 60.0
 RESPAWN_DELAY_S = 0.5
@@ -42,9 +41,9 @@ class RetainedQuery:
     ----------
     message : Ask
     results : list of dict
-        Of its items that are asked about; each gets its ``retained``.
+        Results of the queried items; each gains a ``retained`` field.
     behind : set of int
-        Batches accepted before, not handed over yet.
+        Earlier batches that have not been forwarded yet.
     answer : callable
         Sends the reply.
     """
@@ -57,7 +56,7 @@ class RetainedQuery:
 
 @dataclass(slots=True)
 class _ForwardedBatch:
-    """A batch on its way to the process; without its message once that is sent."""
+    """A batch for the retainer; its message is released once sent."""
 
     message: wire.Retain | None
     event_count: int
@@ -66,7 +65,7 @@ class _ForwardedBatch:
 
 @dataclass(slots=True)
 class RetainedService:
-    """Hands batches over to the process that retains them, and asks it.
+    """Forwards batches and queries to the retainer process.
 
     Parameters
     ----------
@@ -84,9 +83,9 @@ class RetainedService:
     restarts: int = 0
     _ready: bool = False
     _counts: wire.Counts = field(default_factory=wire.Counts)
-    # Batches with such publications, in turn of acceptance, and what is to be retained; None: not answered.
+    # Batches to retain, in acceptance order; None until matched.
     _open: dict[int, list[_ForwardedBatch] | None] = field(default_factory=dict)
-    _waiting: list[RetainedQuery] = field(default_factory=list)  # behind some of these
+    _waiting: list[RetainedQuery] = field(default_factory=list)  # blocked by those batches
     _queue: deque[_ForwardedBatch | RetainedQuery] = field(default_factory=deque)
     _handed: deque[_ForwardedBatch] = field(default_factory=deque)  # sent
     _asked: dict[int, RetainedQuery] = field(default_factory=dict)  # sent
@@ -100,12 +99,12 @@ class RetainedService:
     # -- batches -------------------------------------------------------------------------------------
 
     def admit(self) -> None:
-        """Make sure that a batch with an end of validity can be handed over.
+        """Check that the retainer can accept another batch.
 
         Raises
         ------
         BusyError
-            The process has too much to take in.
+            The retainer's backlog is full.
         """
         if self._untaken_size_bytes >= UNTAKEN_SIZE_BYTES_MAX or self._untaken >= UNTAKEN_BATCHES_MAX:
             raise BusyError(
@@ -118,12 +117,12 @@ class RetainedService:
         self._start()
 
     def placed(self, batch_no: int, group: list[Publication]) -> None:
-        """Batches were accepted: new subscriptions wait for those that are retained."""
+        """Register an accepted batch so that later queries wait for its retained events."""
         if any(publication.valid_until is not None for publication in group):
             self._open[batch_no] = None
 
     def done(self, batch_no: int, moment: tuple[int, int], answered: list[Publication]) -> None:
-        """A batch accepted at the `moment` (version, time) is answered, these publications not as refused."""
+        """Forward the successful publications of a batch accepted at `moment` (version, time)."""
         if batch_no not in self._open:
             return
         now_us = self.now_us()
@@ -135,13 +134,13 @@ class RetainedService:
         self._hand_over()
 
     def closed(self, batch_no: int) -> None:
-        """Nothing comes of a batch: who waits for it goes on."""
+        """Drop a failed batch and unblock the queries behind it."""
         if batch_no in self._open:
             self._open[batch_no] = []
             self._hand_over()
 
     def _hand_over(self) -> None:
-        """Queue what is answered, as far as everything before it is, and the questions behind that."""
+        """Queue matched batches in acceptance order, followed by the queries they unblock."""
         while self._open:
             batch_no, handed = next(iter(self._open.items()))
             if handed is None:
@@ -170,7 +169,7 @@ class RetainedService:
 
     @property
     def idle(self) -> bool:
-        """Nobody waits for the process."""
+        """Whether no query is pending."""
         return not self._questions
 
     def ask(
@@ -180,7 +179,7 @@ class RetainedService:
         told_max: int,
         answer: Callable[[], None],
     ) -> None:
-        """Add to the results of new subscriptions what is retained for them, then call `answer`.
+        """Add matching retained events to the results of new subscriptions, then call `answer`.
 
         Parameters
         ----------
@@ -188,7 +187,7 @@ class RetainedService:
             Index of the result, and the change.
         results : list of dict
         told_max : int
-            Events that each is told at most.
+            Maximum events per subscription.
         answer : callable
         """
         now_us = self.now_us()
@@ -245,13 +244,13 @@ class RetainedService:
                 self._handed.append(entry)
 
     def take_schema(self, schema: Schema) -> None:
-        """Go on with an extended schema."""
+        """Switch to an extended schema."""
         self.config = replace(self.config, schema=schema)
         if self._ready:
             self.backend.send(RETAINER, wire.encode(wire.SchemaExtended(schema.to_json())))
 
     def heard(self, body: bytes) -> None:
-        """Take a message of the process."""
+        """Handle a message from the retainer."""
         self._heard_at_s = time.monotonic()
         match wire.decode_from_retainer(body):
             case wire.RetainerHello():
@@ -278,12 +277,12 @@ class RetainedService:
         self._send()
 
     def tick(self, now_s: float) -> None:
-        """See to it that nobody waits for a process that hangs."""
+        """Kill the retainer if it is unresponsive."""
         if self._ready and now_s - self._heard_at_s > SILENCE_S_MAX:
             self.backend.kill(RETAINER)
 
     def died(self) -> None:
-        """The process is gone, and what it retained with it: count that, answer who waits, start another."""
+        """Count the lost events, fail pending queries and restart the retainer."""
         sent = [*self._handed, *(entry for entry in self._queue if isinstance(entry, _ForwardedBatch))]
         self.lost += self._counts.events + sum(handed.event_count for handed in sent)
         for name in self._past:
@@ -301,7 +300,7 @@ class RetainedService:
             self._refuse(question, "the retainer process died")
 
     def status(self) -> dict[str, Any]:
-        """Return what ``status`` tells of it."""
+        """Return the retainer's status."""
         past = {name: count + getattr(self._counts, name) for name, count in self._past.items()}
         return {
             "pid": self.backend.pid(RETAINER),

@@ -1,9 +1,8 @@
-"""What the cluster tells of its subscriptions: of some by their ids, of all page by page.
+"""The `describe` and `list` requests.
 
-An expression is told as its owner wrote it. It is read from the change table, where it is durable, and is
-nowhere in memory. A page is small, so that whoever reads a catalogue of millions delays nobody else by more
-than a few milliseconds at a time. Pages follow the handles, which neither updates nor epochs nor restarts
-alter.
+Expressions are returned as originally written. They are read from the change log and not held in memory.
+Pages are small enough to block the event loop for only a few milliseconds, and are ordered by handle, which
+is stable across updates, epochs and restarts.
 """
 
 from __future__ import annotations
@@ -25,18 +24,18 @@ from pubsub_cluster.protocol.messages import (
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ROWS_PER_PAGE_MAX = 1 << 16
-"""Rows that a page looks at; where most are removed ones it has few subscriptions, or none."""
+"""Rows scanned per page. A page may be short or empty if most are removed."""
 
 
 def describe(
     registry: Registry, store: ChangeLog, ids: Any, with_expressions: bool = False
 ) -> list[dict[str, Any]]:
-    """Return what is known of each of some subscriptions, or why nothing is.
+    """Return a description or an error for each id.
 
     Raises
     ------
     ProtocolError
-        `ids` is no list, or too long.
+        `ids` is not a list or is too long.
     """
     if not isinstance(ids, list):
         raise ProtocolError("`ids` must be a list of strings", seen=type(ids).__name__)
@@ -49,9 +48,9 @@ def describe(
         return results
     versions = [version for version, _ in found if version is not None]
     try:
-        # Read together: subscriptions that were made together are one record of the table.
+        # Read in bulk: subscriptions created together share a change log row.
         written = store.expressions(versions)
-    except StoreError:  # a damaged record is not to hide what the others say
+    except StoreError:  # a damaged row must not hide the others
         written = {}
     size_bytes = 0
     for i, (version, told) in enumerate(found):
@@ -69,12 +68,12 @@ def describe(
 
 
 def _live(registry: Registry, subscription_id: Any) -> tuple[int | None, dict[str, Any]]:
-    """Return the version of a subscription and what memory has of it; None, and why there is nothing."""
+    """Return a subscription's version and in-memory fields, or None and an error."""
     try:
         name, row, live = registry.live(subscription_id)
     except PubSubError as error:
         return None, _refused(error)
-    # As it was stored: an older version took numbers and depths that cannot be written once more.
+    # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
     metadata = None if live.metadata is None else orjson.Fragment(live.metadata)
     told = {"ok": True, "id": name, **live._asdict(), "metadata": metadata}
     return registry.row_versions.version_of(row), told
@@ -85,7 +84,7 @@ def _refused(error: PubSubError) -> dict[str, Any]:
 
 
 def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any]:
-    """Return live subscriptions by their handles, from one on, and where to go on.
+    """Return a page of live subscriptions in handle order, and the next cursor.
 
     Parameters
     ----------
@@ -95,7 +94,7 @@ def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any
     Raises
     ------
     ProtocolError
-        It is no such number.
+        The cursor is invalid.
     StoreError
         An expression cannot be read.
     """

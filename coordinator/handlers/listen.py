@@ -50,7 +50,7 @@ class ListenHandler:
         return None if told is None else Reply(told)
 
     def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op) -> Reply:
-        """Let an operator listen for events that match nobody, or no longer."""
+        """Add or remove a listener for unmatched events."""
         others = sorted(header.keys() & {"owner", "durable", "window"})
         if header["unmatched"] is not True or others:
             raise ProtocolError(

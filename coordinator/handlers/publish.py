@@ -1,9 +1,10 @@
-"""From a request to publish to its reply: what the coordinator does with batches between its sockets.
+"""The `publish` request.
 
-Large batches are placed as they come, or refused with "busy". Small ones wait in the `PublishQueue`
-until a worker
-has room and go out in groups: the busier the workers, the larger the groups, and nobody waits for company.
-Reading order: `submit`, `place_waiting`, `done`."""
+Large batches are scheduled immediately or refused as busy (backpressure). Small ones wait in `PublishQueue`
+until a worker has capacity, so coalescing grows with load and adds no delay when idle.
+
+Reading order: `submit`, `place_waiting`, `done`.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +30,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, 
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
 
-IN_USE_S = 0.01  # after a publication: a hundred a second are use
+IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -60,11 +61,11 @@ class PublishHandler:
         return not self.batches.open and not len(self.intake) and not self._held
 
     def is_in_use(self, now_s: float) -> bool:
-        """Tell whether there are publications, or were just now: the next is on its way."""
+        """Return whether a publication is in flight or was accepted recently."""
         return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
 
     def submit(self, identity: bytes, request: PublishRequest, now_s: float) -> Reply | None:
-        """Take a request; return its reply where that is known already.
+        """Accept a request; return the cached reply if it is a retry.
 
         Raises
         ------
@@ -95,7 +96,7 @@ class PublishHandler:
         return None
 
     def place_waiting(self, now_s: float) -> None:
-        """Send out what waits, as far as there is room; a group that cannot be placed is answered so."""
+        """Schedule queued publications while there is capacity; reply with an error on failure."""
         while len(self.intake) and self.batches.has_chunk and self.scheduler.has_room:
             group = self.intake.take()
             try:
@@ -145,7 +146,7 @@ class PublishHandler:
         self.release_chunk(batch)
 
     def refused(self, batch_no: int, error: PubSubError) -> None:
-        """The batch cannot be answered: keep a poisonous one, tell the publisher."""
+        """Send the publisher an error, and save the batch if it is poison."""
         if isinstance(error, PoisonBatchError):
             save_poison_batch(self.resources, self.batches, batch_no)
         batch = self.batches.close(batch_no)
@@ -154,15 +155,15 @@ class PublishHandler:
         self._answer([(publication, Reply({}, error=error)) for publication in batch.group])
 
     def divided(self, batch_no: int) -> None:
-        """A group has failed: each of its members goes out again, alone."""
+        """Retry the members of a failed group individually."""
         batch = self.batches.close(batch_no)
         self.retained.closed(batch_no)
         self.resources.slab.release(batch.chunk_idx)
         self.intake.put_back(batch.group)
 
     def kept(self, record: int, error: StoreError | None) -> None:
-        """What a publication tells durable receivers is durable, or cannot be: answer it."""
-        if record not in self._held:  # its batch is answered: something went wrong after it was kept
+        """Send the reply that was waiting for an outbox commit."""
+        if record not in self._held:  # the batch failed later and already has its reply
             return
         publication, reply = self._held.pop(record)
         reply = msgspec.structs.replace(reply, waits_for=0) if error is None else Reply({}, error=error)

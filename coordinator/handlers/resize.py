@@ -1,4 +1,4 @@
-"""Another number of workers while the cluster works."""
+"""The `resize` request: change the number of workers in a running cluster."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubErro
 
 
 def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, header: dict[str, Any]) -> None:
-    """Begin a resize; see `coordinator.scheduling.worker_pool` for how it goes on.
+    """Start a resize; see `coordinator.scheduling.worker_pool`.
 
     Raises
     ------
     ProtocolError, LimitError
-        A number is not one, or there would be too many workers.
+        A count is invalid, or there would be too many workers.
     BusyError
         Workers of the last resize have not left yet.
     SegmentError

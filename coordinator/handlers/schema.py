@@ -1,9 +1,8 @@
-"""Extending the schema while the cluster works.
+"""The `schema` request: show or extend the schema of a running cluster.
 
-Extensions never change what a stored subscription means or which events were valid, so nothing is built anew:
-the extended schema is made durable, then everyone who reads events or expressions goes on with it. A process
-takes its messages in turn, so a batch that is accepted after the answer is judged by the extended schema
-everywhere.
+An extension neither changes the meaning of a stored subscription nor invalidates past events, so it needs no
+rebuild. It is persisted and then sent to every component. Processes handle messages in order, so any batch
+accepted after the reply is validated against the new schema.
 """
 
 from __future__ import annotations
@@ -43,16 +42,16 @@ class SchemaHandler:
     carry_out: CarryOut
 
     def answer(self, header: dict[str, Any]) -> dict[str, Any]:
-        """Show the schema, or extend it by a rule; return it as it is then.
+        """Show or extend the schema; return the resulting schema.
 
         Raises
         ------
         ProtocolError
-            There is no such action, or a definition is missing or too much.
+            The action is unknown, or `definition` is missing or unexpected.
         SchemaConflictError, LimitError, CallerError
             The rule cannot be applied; nothing is changed.
         StoreError
-            It cannot be kept; nothing is changed.
+            The schema cannot be saved; nothing is changed.
         """
         action = header["action"]
         if action not in (SHOW, *RULES):

@@ -1,4 +1,4 @@
-"""What `stats` tells: counters of subscriptions, owners and groups since the coordinator started."""
+"""The `stats` request: counters per subscription, owner and multicast group since start-up."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ MICROSECONDS = 1_000_000
 def stats(
     registry: Registry, matched: MatchCounters, sent: DeliveryCounters, header: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """Return the counters of some subscriptions, owners or groups: named ones, or those with the most.
+    """Return the counters of the named, or the top, subscriptions, owners or groups.
 
     Raises
     ------
     ProtocolError
-        There is no such kind, or `names` and `top` are not as they must be.
+        `kind`, `names` or `top` is invalid.
     """
     kind, names, top = header["kind"], header.get("names"), header.get("top", COUNTED_ITEMS)
     if kind not in STATS_KINDS:
@@ -53,7 +53,7 @@ def _subscriptions(
     registry: Registry, matched: MatchCounters, names: list[Any] | None, top: int
 ) -> list[dict[str, Any]]:
     if names is None:
-        # Some of those that matched most are gone.
+        # Some of the top subscriptions may have been removed.
         found = _live(registry, matched.most(2 * top + COUNTED_ITEMS_MAX).tolist(), top)
     else:
         found = []

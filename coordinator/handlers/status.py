@@ -21,7 +21,7 @@ from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, pars
 
 
 def greeting(resources: Resources, schema: Schema) -> dict[str, Any]:
-    """Return what a client is told when it says hello."""
+    """Return the reply to `hello`."""
     limits = asdict(resources.config.limits)
     return {
         "cluster_id": resources.cluster_id,
@@ -90,7 +90,7 @@ def matching_status(
 
 
 def _memory_bytes(pids: dict[str, int]) -> dict[str, int]:
-    """Return what each process has in memory that is its own: neither segments nor files."""
+    """Return each process's private memory, excluding segments and mapped files."""
     found: dict[str, int] = {}
     for name, pid in pids.items():
         with contextlib.suppress(psutil.Error):  # it has just ended

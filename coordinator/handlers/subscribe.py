@@ -1,4 +1,4 @@
-"""Requests to change the catalogue and their answers: each is carried out once, however often it is sent."""
+"""The `subscribe`, `update` and `unsubscribe` requests, made idempotent by their request id."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 
-NOT_KEPT = ("store_failed", "cluster_error")  # such an answer may differ next time
+NOT_KEPT = ("store_failed", "cluster_error")  # transient errors are not cached
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -40,7 +40,7 @@ class ChangeHandler:
         )
 
     def submit(self, identity: bytes, message: Message, op: Op) -> Reply | None:
-        """Take a request; return its answer where it is known already.
+        """Accept a request; return the cached reply if it is a retry.
 
         Raises
         ------
@@ -63,7 +63,7 @@ class ChangeHandler:
 
     def answer(self, key: Key, fields: dict[str, Any]) -> None:
         """Send the answer of a finished request."""
-        # Once an item took effect the answer stays: sent again, the request must not be carried out twice.
+        # Cache the reply if any item took effect, so that a retry is not applied twice.
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
         reply = change_reply(**fields)
         identity, request = self.window.finish(key, reply, keep=kept or not fields["results"])

@@ -77,7 +77,7 @@ class TuneHandler:
 
 
 def _delivery(multicast: Multicast) -> dict[str, Any]:
-    """Return what the ways of delivery cost, and the share of a large group from which a record pays."""
+    """Return the delivery costs and the multicast threshold for a large group."""
     costs = multicast.rule.costs
     share = costs.wasted_ns / (costs.unicast_ns + costs.wasted_ns)
     threshold = share if multicast.rule.threshold is None else multicast.rule.threshold

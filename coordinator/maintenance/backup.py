@@ -1,9 +1,8 @@
-"""Backups: every live subscription as it was made, in one file; and a change table from such a file.
+"""Writes and restores backups.
 
-A backup has the last change of each live subscription, so it does not depend on how the catalogue lies in
-memory or which numbers it has. To restore one, the keeper checks all of it first (every byte, the schema,
-that each expression is still understood and fits), and writes the snapshot from which the cluster will start;
-then the coordinator exchanges the table's contents in one transaction (`exchange`) and starts anew from it.
+A backup is one file with the latest change of every live subscription, so it is independent of the in-memory
+format. To restore it, the maintenance process validates checksums, schema, expressions and capacity, and
+writes a snapshot. The coordinator then replaces the change log in one transaction (`exchange`) and restarts.
 """
 
 from __future__ import annotations
@@ -48,14 +47,14 @@ BACKUP_KIND = "backup"
 
 @fault_point("backup.write")
 def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: LiveChanges) -> dict[str, Any]:
-    """Write the live changes up to ``task.version`` to ``task.path``; return what is in it.
+    """Write the live changes up to ``task.version`` to ``task.path``; return a summary.
 
     Raises
     ------
     StoreError
-        The table is damaged, or a backup may not be there.
+        The change log is damaged, or the path is not allowed.
     OSError
-        The file cannot be written; what had its name before is as it was.
+        The file cannot be written; any existing file is unchanged.
     """
     _check_not_reserved(task)
     path = Path(task.path)
@@ -67,7 +66,7 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
         "subscriptions": len(found.live),
         "clock_us": task.clock_us,
     }
-    connection.execute("BEGIN")  # one state of the table, whatever others do to it meanwhile
+    connection.execute("BEGIN")  # read a consistent snapshot
     with PackedWriter(path, BACKUP_KIND) as file:
         write_groups(file, kept_groups(connection, task.store_path, found))
         size_bytes = file.finish(facts)
@@ -75,7 +74,7 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
 
 
 def check_backup_path(path: Path) -> None:
-    """Refuse to take the place of anything but a file of this kind, or of an empty one."""
+    """Refuse to overwrite anything except a backup or an empty file."""
     if not path.exists():
         return
     head = b"none"
@@ -116,7 +115,7 @@ def _check_not_reserved(task: MaintenanceTask) -> None:
 
 @fault_point("restore.prepare")
 def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
-    """Check the backup at ``task.path`` in every respect; lay out what `exchange` needs.
+    """Validate the backup at ``task.path`` and prepare the files for `exchange`.
 
     Raises
     ------
@@ -173,12 +172,12 @@ def _taken_over(file: PackedFile, schema_text: str, limits: Limits) -> tuple[Cat
 
 
 def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
-    """Refuse what shared memory has no room for, even when the present catalogue and layout are gone."""
+    """Check that shared memory suffices once the current catalogue and layout are released."""
     free_bytes = free_shared_bytes()
-    if free_bytes is None:  # it has no bounds
+    if free_bytes is None:  # unlimited
         return
     for name in (task.catalogue, task.layout):
-        with contextlib.suppress(FileNotFoundError):  # exchanged just now: what has its place is like it
+        with contextlib.suppress(FileNotFoundError):  # just replaced by a similar segment
             free_bytes += (Path(SHM_DIRECTORY) / name).stat().st_blocks * 512 if name else 0
     if needed_bytes > free_bytes:
         raise StoreError(
@@ -199,21 +198,21 @@ def _copy(file: PackedFile, path: Path, lineage: str) -> None:
 
 @fault_point("restore.exchange")
 def exchange(data_dir: Path, lineage: str, version: int, next_handle: int) -> None:
-    """Exchange the change table's contents for those of the prepared backup, in one transaction.
+    """Replace the change log with the prepared backup, in one transaction.
 
     Parameters
     ----------
     data_dir : Path
-        Nobody else may write to its table.
+        Its change log must have no other writer.
     lineage : str
         Of the prepared backup.
     version, next_handle : int
-        Those of the catalogue until now: neither is ever given twice.
+        Current values, so that neither is reused after the restore.
 
     Raises
     ------
     StoreError
-        It cannot be done; the table is as it was.
+        The transaction failed; the log is unchanged.
     """
     path = data_dir / RESTORE_FILE
     with opened(path, BACKUP_KIND) as file:
@@ -232,12 +231,12 @@ def exchange(data_dir: Path, lineage: str, version: int, next_handle: int) -> No
 def replace_changes(
     data_dir: Path, groups: Iterable[tuple[bytes, list[Change]]], meta: dict[str, str]
 ) -> None:
-    """Replace the changes of a table, and some of the facts beside them, in one transaction.
+    """Replace the log's changes and the given metadata in one transaction.
 
     Raises
     ------
     StoreError
-        It cannot be done; the table is as it was.
+        The transaction failed; the log is unchanged.
     """
     try:
         with contextlib.closing(sqlite3.connect(data_dir / STORE_FILE)) as connection:

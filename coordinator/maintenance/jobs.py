@@ -1,8 +1,8 @@
-"""What is durable, as the coordinator sees it: the start from it, and the keeper's tasks one at a time.
+"""Recovery at start-up, and scheduling of maintenance jobs.
 
-A snapshot is due when changes have come to rest, or when so many came since the last one that a start would
-have to replay them for long. Backups, restores and verifications are asked for by clients and waited for by
-asking again (`job`); nothing of this keeps the coordinator from its sockets.
+A snapshot is due when changes pause, or when replaying them would slow a restart. Clients request backups,
+restores and verifications and poll them with `job`. Jobs run one at a time in a child process, so they do not
+block the event loop.
 """
 
 from __future__ import annotations
@@ -49,17 +49,16 @@ from pubsub_cluster.system.process import MAINTENANCE_NICENESS
 
 REST_S = 2.0
 TAIL_WHILE_CHANGING = 10
-"""While changes go on, a snapshot waits for so many times `snapshot_after`, or a third of what is live."""
+"""Under continuous changes, wait for this multiple of `snapshot_after`, or a third of the live rows."""
 
 WORK_SHARE = 10
-"""A snapshot begins at the earliest when so many times the duration of the last one has passed, unless the
-catalogue has grown by as much as a snapshot waits for, as in a bulk load: a start takes far longer for a
-change than for a subscription of a snapshot."""
+"""Minimum interval between snapshots, as a multiple of the last one's duration. It is waived when the
+catalogue grows by the snapshot threshold, as in a bulk load, because replay is far slower than loading."""
 
 FAILURE_PAUSE_S = 60.0
 CHECK_AFTER_S = 10.0
 JOBS_KEPT = 64
-JOB_NUMBERS = 1 << 32  # they begin anywhere: who asks for a job of a life before finds none, not another's
+JOB_NUMBERS = 1 << 32  # numbering starts at random, so that ids from before a restart are not found
 JOBS_WAITING_MAX = 8
 STOP_S = 5.0
 ATTEMPTS_MAX = 4
@@ -69,7 +68,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 @dataclass(slots=True)
 class Job:
-    """A task of the keeper; `answer` is there when it is done, `error` when it failed."""
+    """A maintenance job; `answer` is set on success and `error` on failure."""
 
     number: int
     kind: str
@@ -83,7 +82,7 @@ class Job:
     error: dict[str, Any] | None = None
 
     def facts(self) -> dict[str, Any]:
-        """Return what a client is told of it."""
+        """Return the job's state for a client."""
         names = ("number", "kind", "state", "seconds", "answer", "error")
         return {name: getattr(self, name) for name in names}
 
@@ -105,7 +104,7 @@ class MaintenanceService:
     def __post_init__(self) -> None:
         given = orjson.dumps(self.given_schema.to_json()).decode()
         self._given_schema_json = None if self.given_schema == EMPTY_SCHEMA else given
-        # What was asked for while a backup was restored is still asked for.
+        # Jobs submitted during a restore stay queued.
         self._waiting = deque(job for job in self.jobs.values() if job.state == "waiting")
         self._running: Job | None = None
         self._process: subprocess.Popen[bytes] | None = None
@@ -114,21 +113,21 @@ class MaintenanceService:
         self.snapshot_version = 0
         self.snapshot: dict[str, Any] = {}
         self.damage: dict[str, Any] | None = None
-        self._seen = (0, 0.0)  # the version, and since when it is that
+        self._seen = (0, 0.0)  # the latest version and when it was first seen
         self._not_before_s = self._rests_until_s = time.monotonic()
         self._check_at_s: float | None = None
 
     # ---- the start -----------------------------------------------------------------------------
 
     def recover(self, go_on: Callable[[], bool]) -> None:
-        """Take over what is durable: the newest good snapshot, and the changes after it.
+        """Load the newest valid snapshot and replay the later changes.
 
         Raises
         ------
         StoreError
             The change table is damaged.
         StartError
-            A subscription cannot be taken over under this schema, these limits or this engine.
+            A subscription is incompatible with the schema, limits or engine.
         """
         registry, store, data_dir = self.registry, self.store, self.resources.data_dir
         remove_foreign(data_dir, store.lineage)
@@ -148,7 +147,7 @@ class MaintenanceService:
                         "with.",
                     ) from error
                 self.snapshot_version = snapshot.facts.version
-                self._check_at_s = time.monotonic() + CHECK_AFTER_S  # not all of the table is read now
+                self._check_at_s = time.monotonic() + CHECK_AFTER_S  # recovery skips part of the log
         go_on()
         registry.replay(partial(store.replay, self.snapshot_version), go_on)
         check_stored(self.config, registry)
@@ -157,14 +156,14 @@ class MaintenanceService:
     # ---- tasks ---------------------------------------------------------------------------------
 
     def submit(self, kind: str, request: str, path: Any = None, sample: Any = None) -> Job:
-        """Enter a task that a client asks for; a request that is sent again is the same task.
+        """Queue a client's job; a retried request returns the existing job.
 
         Raises
         ------
         ProtocolError
-            The path is not absolute or cannot be one, or the sample is no number.
+            The path or sample size is invalid.
         BusyError
-            Too many wait already.
+            The job queue is full.
         """
         for job in self.jobs.values():
             if (job.kind, job.request) == (kind, request):
@@ -193,12 +192,12 @@ class MaintenanceService:
         return job
 
     def job(self, number: Any) -> dict[str, Any]:
-        """Return how a task is doing.
+        """Return a job's state.
 
         Raises
         ------
         ProtocolError
-            There is none of this number.
+            The job is unknown.
         """
         if type(number) is not int or number not in self.jobs:
             raise ProtocolError(
@@ -209,7 +208,7 @@ class MaintenanceService:
         return self.jobs[number].facts()
 
     def status(self) -> dict[str, Any]:
-        """Return what an operator is told of what is durable."""
+        """Return the storage status."""
         return {
             "snapshot_version": self.snapshot_version,
             "changes_since": self.registry.version - self.snapshot_version,
@@ -219,7 +218,7 @@ class MaintenanceService:
         }
 
     def tick(self, now_s: float) -> None:
-        """Do what is due."""
+        """Collect a finished job or start the next one."""
         if self._process is not None:
             if self._process.poll() is not None:
                 self._finish(now_s)
@@ -250,9 +249,9 @@ class MaintenanceService:
         job.attempts += 1
         try:
             self._process = _spawned(self._task(job), job.kind)
-        except StoreError as error:  # the table was taken away, say
+        except StoreError as error:  # for example, the log file was removed
             self._failed(job, error.to_dict(), now_s)
-        except OSError as error:  # no room for another process, or no more files may be open
+        except OSError as error:  # process or open-file limit
             failure = StoreError(
                 "the maintenance process could not be started",
                 seen=f"{error.strerror} (errno {error.errno})",
@@ -294,7 +293,7 @@ class MaintenanceService:
         try:
             said = orjson.loads(text)
         except orjson.JSONDecodeError:
-            if job.attempts < ATTEMPTS_MAX:  # it left nothing that counts; another one begins anew
+            if job.attempts < ATTEMPTS_MAX:  # jobs are safe to retry
                 log.warning(
                     "the maintenance process exited with status %d during a %s job",
                     process.returncode,
@@ -320,7 +319,7 @@ class MaintenanceService:
             self.snapshot_version, self.snapshot = answer["version"], {**answer, "seconds": job.seconds}
             self._rests_until_s = now_s + WORK_SHARE * job.seconds
         if job.kind == "restore":
-            self.restoring = job  # it is done when it is in force
+            self.restoring = job  # completed by `exchange`
             self.restart()
             return
         if job.kind == "statistics":
@@ -332,7 +331,7 @@ class MaintenanceService:
         job.state = "done"
 
     def _failed(self, job: Job, error: dict[str, Any], now_s: float) -> None:
-        if error["code"] == SegmentError.code and job.attempts < ATTEMPTS_MAX:  # a layout exchanged just now
+        if error["code"] == SegmentError.code and job.attempts < ATTEMPTS_MAX:  # the layout was swapped
             self._again(job)
             return
         job.state, job.error = "failed", error
@@ -348,7 +347,7 @@ class MaintenanceService:
     # ---- the end -------------------------------------------------------------------------------
 
     def exchange(self) -> bool:
-        """Put a prepared backup into force, for the next life; return False when there is none."""
+        """Install a prepared backup before restarting; return False if there is none."""
         job = self.restoring
         if job is None:
             return False
@@ -369,7 +368,7 @@ class MaintenanceService:
         return True
 
     def close(self) -> None:
-        """End the keeper; what it was at is left as if it had not begun."""
+        """Kill the maintenance process, abandoning its job."""
         if self._process is not None:
             self._process.kill()
             self._process.wait(STOP_S)
@@ -379,8 +378,8 @@ class MaintenanceService:
 
 
 def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
-    """Start a keeper at its task; raises `OSError` when there is no room for one."""
-    with os.fdopen(os.memfd_create("task"), "w+b") as file:  # a pipe might have to be waited for
+    """Start a maintenance process; raises `OSError` on failure."""
+    with os.fdopen(os.memfd_create("task"), "w+b") as file:  # a pipe could block
         file.write(msgspec.json.encode(task))
         file.seek(0)
         module = VERIFIER_MODULE if kind == "verify" else MAINTENANCE_MODULE

@@ -1,10 +1,10 @@
-"""A start from a layout folder: an empty data directory takes over what a pipeline has built.
+"""Initialises an empty data directory from a layout folder built by the pipeline.
 
-The folder's catalogue becomes a snapshot and its changes the change table, in one transaction; then the start
-is like any other, from what is durable here. The folder is not needed any more: it may change or go. Where it
-has one part, the layout of that is the first generation, as long as nothing has changed since.
+The folder's catalogue becomes a snapshot, and its changes enter the change log in one transaction. Normal
+recovery follows, and the folder is no longer required. If it has a single part and no subscription has
+changed, its layout serves as the first generation.
 
-A data directory remembers which folder it was begun from, so that the same settings start it again and again.
+The data directory records its source folder, so restarting with the same settings is idempotent.
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
     Raises
     ------
     StoreError
-        The table or the folder cannot be used; the table is as it was.
+        The log or the folder is unusable; the log is unchanged.
     StartError
-        The data directory has changes of its own already, or the folder does not go with the settings.
+        The data directory is not empty, or the folder conflicts with the settings.
     """
     store = ChangeLog(data_dir, config.durability)
     if config.layout is None:
@@ -70,7 +70,7 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
 
 
 def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir: Path) -> None:
-    """Fill an empty table from a layout folder, and write the snapshot that the start will read."""
+    """Fill an empty change log from a layout folder and write its snapshot."""
     _check(found, config)
     catalogue = _catalogue(found)
     changes = [map_changes(found.folder / one.file) for one in found.changes]
@@ -162,7 +162,7 @@ def prebuilt_layout(resources: Resources, store: ChangeLog, registry: Registry) 
 
 
 def _as_built(resources: Resources, registry: Registry, found: LayoutGeneration) -> wire.Built | None:
-    """Copy the only part's layout into a segment; say what a tuner would say of it."""
+    """Copy the single part's layout into a segment and return a tuner-style build message."""
     layout = map_part(found.paths[0]).layout
     if layout is None:
         return None

@@ -1,9 +1,8 @@
-"""The keeper: a process of its own for each long piece of work on what is durable, at low priority.
+"""The maintenance process: runs one storage job at low priority.
 
-Started by module name, through `system.low_priority`. Its task comes as JSON on standard
-input; one line of JSON goes to standard output: what was done, or the error. It reads the change table and
-the catalogue's segment beside the coordinator, which goes on meanwhile, and writes snapshots, compacted
-groups and backups. Killed at any instant it leaves nothing that anybody takes for complete.
+Reads a `MaintenanceTask` as JSON from standard input and prints the result or error as one JSON line. It
+reads the change log and catalogue while the coordinator keeps running. It is safe to kill at any point:
+partial output is never mistaken for complete output.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from pubsub_cluster.system.process import MAINTENANCE_NICENESS, leave, lower_pri
 
 @contextlib.contextmanager
 def table(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open the change table beside its owner; a failure is a `StoreError`."""
+    """Open a separate connection to the change log; raises `StoreError`."""
     try:
         connection = sqlite3.connect(path, timeout=BUSY_TIMEOUT_S)
         with contextlib.closing(connection):
@@ -52,7 +51,7 @@ def table(path: Path) -> Iterator[sqlite3.Connection]:
 
 @fault_point("keeper.task")
 def do(task: MaintenanceTask) -> dict[str, Any]:
-    """Carry a task out; return what is to be told of it."""
+    """Run a task and return its result."""
     match task.kind:
         case "snapshot":
             return _snapshot(task)
@@ -70,13 +69,12 @@ def do(task: MaintenanceTask) -> dict[str, Any]:
 
 
 def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
-    """Compact the table, then pack the catalogue; the two must hold the same subscriptions.
+    """Compact the log, then pack the catalogue; both must hold the same subscriptions.
 
-    What came after the oldest snapshot stays in the table: a removal says nothing to whoever reads the
-    table alone once its subscription is gone from there, but the snapshot may still have that.
+    Changes after the oldest snapshot are kept, since they may remove subscriptions that it contains.
     """
     path = task.store_path
-    reader = CatalogueReader.attach(task.catalogue)  # first: rows may move while the table is read
+    reader = CatalogueReader.attach(task.catalogue)  # first: the epoch may change during the read
     with table(path) as connection:
         found = live_changes(connection, path, task.version)
         until = oldest_version(Path(task.data_dir), task.lineage)
@@ -109,7 +107,7 @@ def _check_same(found: LiveChanges, handles: Any, path: Path) -> None:
 
 
 def _check(task: MaintenanceTask) -> dict[str, Any]:
-    """Read everything that is stored."""
+    """Check the integrity of the change log."""
     with table(task.store_path) as connection:
         said = [row[0] for row in connection.execute("PRAGMA quick_check(8)")]
         if said != ["ok"]:

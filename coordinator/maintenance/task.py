@@ -10,7 +10,7 @@ from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 
 
 class MaintenanceTask(msgspec.Struct, frozen=True):
-    """What the keeper is to do, and the moment at which it is asked.
+    """A maintenance job and the cluster state at its submission.
 
     Attributes
     ----------
@@ -18,16 +18,16 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
         ``snapshot``, ``check``, ``backup``, ``restore``, ``statistics``; ``verify`` is for
         `pubsub_cluster.verification`.
     data_dir, path : str
-        `path`: of the file of a backup, or of statistics.
+        `path` is the backup or statistics file.
     lineage, schema : str
         Of the change table.
     version : int
-        The last change in force.
+        The last applied change.
     next_handle : int
     catalogue, counts
         The catalogue's segment, and what it holds.
     layout : str or None
-        Segment of the generation in force; `base_counts` says what it covers, `generation` its number.
+        Segment of the active layout; `base_counts` is its coverage and `generation` its number.
     sample : int
         Subscriptions that `verify` compares one by one.
     given_schema : str or None

@@ -1,9 +1,8 @@
-"""What was sent to owners and groups since the coordinator started.
+"""Delivery counters per owner and multicast group since start-up.
 
-An owner that is listened to has a number (`Listeners`), and its counters stand at that place of a few
-columns, so that one message to a group of a thousand owners is counted by a few array operations. When a
-number goes to another owner, the counters of the one before are kept by its name, for those that were
-listened to last.
+Counters are columns indexed by owner number (see `Listeners`), so counting a multicast message takes a few
+array operations. When a number is reused, the previous owner's counters move to a bounded table keyed by
+name.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 OWNERS_KEPT_MAX = 10_000
-"""Owners whose counters are kept though nobody listens for them."""
+"""Maximum number of owners without listeners whose counters are kept."""
 COLUMNS = ("notifications", "dropped", "bytes_sent", "receipts", "wasted_receipts")
 
 
@@ -25,11 +24,11 @@ class OwnerCounters(NamedTuple):
     Attributes
     ----------
     notifications, dropped : int
-        Sent to it, and lost because there was no room; each listener counts.
+        Notifications sent and dropped, summed over the owner's listeners.
     bytes_sent : int
-        Of messages to it alone.
+        Unicast bytes.
     receipts, wasted_receipts : int
-        Messages to its groups that it got, and those of them that had nothing for it.
+        Multicast messages received, and those without a match for this owner.
     """
 
     notifications: int
@@ -40,7 +39,7 @@ class OwnerCounters(NamedTuple):
 
 
 class GroupCounters:
-    """Counters of one group of the generation in force."""
+    """Counters of one active multicast group."""
 
     __slots__ = ("bytes_sent", "notifications", "receipts", "records", "wasted_receipts")
 
@@ -53,7 +52,7 @@ class GroupCounters:
 
 
 class DeliveryCounters:
-    """Counters of what is sent."""
+    """Delivery counters for all owners and groups."""
 
     def __init__(self) -> None:
         self._columns = np.zeros((len(COLUMNS), 64), np.int64)
@@ -64,7 +63,7 @@ class DeliveryCounters:
         self._generation = 0
 
     def begin(self, number: int, owner: str) -> None:
-        """An owner has a number from now on, which may have been another one's."""
+        """Assign a number, possibly a reused one, to an owner."""
         while number >= len(self._owner_of):
             self._owner_of.append(None)
         if number >= self._columns.shape[1]:
@@ -86,19 +85,19 @@ class DeliveryCounters:
         self._columns[:, number] = self._kept.pop(owner, 0)
 
     def unicast(self, number: int, notifications: int, size_bytes: int) -> None:
-        """A message went to an owner's listener."""
+        """Count a unicast message."""
         column = self._columns[:, number]
         column[0] += notifications
         column[2] += size_bytes
 
     def dropped(self, number: int, notifications: int) -> None:
-        """A listener had no room."""
+        """Count notifications dropped at a full queue."""
         self._columns[1, number] += notifications
 
     def group(
         self, group: int, members: npt.NDArray[np.int32], told: npt.NDArray[np.int32], size_bytes: int
     ) -> None:
-        """A record went to a group.
+        """Count a multicast record.
 
         Parameters
         ----------
@@ -106,7 +105,7 @@ class DeliveryCounters:
         members : int32[n]
             Numbers of the owners that get it, each once.
         told : int32[k]
-            Those of them for which it has something, each once.
+            The distinct members that have a match.
         size_bytes : int
         """
         self._columns[0, told] += 1
@@ -122,13 +121,13 @@ class DeliveryCounters:
         sent.wasted_receipts += len(members) - len(told)
 
     def of_generation(self, generation: int) -> None:
-        """Count the groups of a generation: others than before from the start, while owners go on."""
+        """Reset the group counters if the generation has changed."""
         if generation != self._generation:
             self._generation = generation
             self._groups.clear()
 
     def of(self, owner: str) -> OwnerCounters:
-        """Return an owner's counters; all are 0 where nobody has listened for it."""
+        """Return an owner's counters; zeros for an unknown owner."""
         number = self._number_of.get(owner)
         if number is not None:
             return OwnerCounters(*self._columns[:, number].tolist())
@@ -136,7 +135,7 @@ class DeliveryCounters:
         return OwnerCounters(0, 0, 0, 0, 0) if kept is None else OwnerCounters(*kept.tolist())
 
     def most(self, count: int) -> list[str]:
-        """Return the owners to whom most notifications were sent, at most `count`, the first one first."""
+        """Return the top `count` owners by notifications sent."""
         sent = {owner: int(self._columns[0, number]) for owner, number in self._number_of.items()}
         sent |= {owner: int(column[0]) for owner, column in self._kept.items()}
         return sorted(sent, key=lambda owner: (-sent[owner], owner))[:count]

@@ -1,10 +1,9 @@
-"""Owners who are listened to, and the connections that listen for them.
+"""Tracks which connections listen for which owners.
 
-Such an owner has a number, for as long as anybody listens, and its notifications are counted by it: the
-*sequence* tells a receiver of any loss, by whatever way its notifications come. A number is given again to
-another owner, but late: records (`protocol.multicast`) name owners by it, and a connection that is lost may
-hear them for a while yet. It goes on counting: no two notifications of one life have the same number and
-sequence.
+An owner with listeners has a number and a sequence counter, which lets receivers detect loss on any delivery
+path. Numbers are reused as late as possible, because multicast messages identify owners by number and a stale
+connection may still receive them. The sequence continues across reuse, so (number, sequence) is unique until
+the coordinator restarts.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 
 LISTENERS_MAX = 10_000
 NUMBERS_MIN = 1 << 16
-"""So many numbers are given before one is given again, and then that which has been free for longest."""
+"""Numbers allocated before any is reused; reuse is oldest first."""
 NO_OWNER = -1
-"""The number of an owner that nobody listens for."""
+"""The number of an owner without listeners."""
 _UNKNOWN = -2
 _NUMBERS_AT_FIRST = 64
 
@@ -36,7 +35,7 @@ class Listener:
     Attributes
     ----------
     dropped : int
-        Notifications that found no room since the last one that did.
+        Notifications dropped since the last successful send.
     """
 
     identity: bytes
@@ -46,12 +45,12 @@ class Listener:
 
 @dataclass(slots=True)
 class ListenedOwner:
-    """An owner that is listened to.
+    """An owner that has listeners or durable receivers.
 
     Attributes
     ----------
     number : int
-        Which it is among those that are listened to.
+        Index into the arrays of `Listeners`.
     listeners : dict of bytes to Listener
         By identity of the connection.
     """
@@ -62,18 +61,18 @@ class ListenedOwner:
 
 
 class Listeners:
-    """All listeners.
+    """The registry of listeners and owner numbers.
 
     Attributes
     ----------
     count : int
         Pairs of a connection and an owner.
     sequences : uint64[numbers]
-        Of each number's next notification.
+        Next sequence for each owner number.
     listener_counts : int32[numbers]
         Connections that listen.
     is_kept : bool[numbers]
-        Whether the owner has durable receivers: then it is told whether or not anybody listens.
+        Whether the owner has durable receivers, and so is notified even without listeners.
     """
 
     def __init__(self) -> None:
@@ -84,17 +83,17 @@ class Listeners:
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
         self.is_kept = np.zeros(_NUMBERS_AT_FIRST, np.bool_)
-        # Of each owner of the catalogue, as far as it was asked for; owners have other numbers in each epoch.
+        # Lazy map from catalogue owner index to number; valid for one epoch.
         self._number_of_owner = np.full(0, _UNKNOWN, np.int32)
         self._numbered_in: Callable[[], CatalogueReader | None] = lambda: None
 
     def __iter__(self) -> Iterator[Listener]:
-        """Yield all listeners, as they are now."""
+        """Iterate over a copy of the listeners."""
         yield from [one for heard in self._by_owner.values() for one in heard.listeners.values()]
 
     @property
     def is_full(self) -> bool:
-        """True when nobody can be added."""
+        """Whether the listener limit is reached."""
         return self.count >= LISTENERS_MAX
 
     def heard(self, number: int) -> ListenedOwner:
@@ -104,7 +103,7 @@ class Listeners:
         return found
 
     def add(self, identity: bytes, owner: str) -> ListenedOwner:
-        """Let a connection listen for `owner`; again is no error.
+        """Register a connection as a listener for `owner`; idempotent.
 
         Raises
         ------
@@ -129,7 +128,7 @@ class Listeners:
         return heard
 
     def remove(self, identity: bytes, owner: str) -> int:
-        """Stop telling a connection; return the owner's number, `NO_OWNER` when it did not listen."""
+        """Remove a listener; return the owner's number, or `NO_OWNER` if it was not registered."""
         heard = self._by_owner.get(owner)
         if heard is None or heard.listeners.pop(identity, None) is None:
             return NO_OWNER
@@ -139,14 +138,14 @@ class Listeners:
         return heard.number
 
     def keep(self, owner: str, on: bool) -> int:
-        """Tell an owner that has durable receivers, or no longer for their sake; return its number."""
+        """Record whether an owner has durable receivers; return its number."""
         heard = self._by_owner.get(owner) or self._enter(owner)
         self.is_kept[heard.number] = on
         self._leave(heard)
         return heard.number
 
     def number_of(self, owner: str) -> int:
-        """Return the number of an owner that is told."""
+        """Return a registered owner's number."""
         return self._by_owner[owner].number
 
     def _enter(self, owner: str) -> ListenedOwner:
@@ -165,7 +164,7 @@ class Listeners:
     def numbers(
         self, owner_idx: npt.NDArray[np.int32], catalogue: CatalogueReader, owner_count: int
     ) -> npt.NDArray[np.int32]:
-        """Return the numbers of owners of a catalogue, `NO_OWNER` where nobody listens.
+        """Map catalogue owner indices to numbers; `NO_OWNER` for owners without listeners.
 
         Parameters
         ----------
@@ -176,7 +175,7 @@ class Listeners:
         """
         known = self._number_of_owner
         if catalogue is not self._numbered_in() or len(known) < owner_count:
-            # Twice what is needed: where owners come one by one, the others are not looked up each time.
+            # Over-allocate, so that each new owner does not reset the cache.
             known = self._number_of_owner = np.full(2 * owner_count, _UNKNOWN, np.int32)
             self._numbered_in = weakref.ref(catalogue)
         numbers = known[owner_idx]
@@ -188,7 +187,7 @@ class Listeners:
         return numbers
 
     def uncount(self, number: npt.NDArray[np.int32]) -> None:
-        """Take back the last notification of each number; a number may stand there several times."""
+        """Roll back one sequence number for each occurrence in `number`."""
         np.subtract.at(self.sequences, number, np.uint64(1))
 
     def _free_number(self) -> int:

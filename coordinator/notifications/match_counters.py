@@ -1,10 +1,8 @@
-"""How often each subscription has matched since the coordinator started, and when last.
+"""Match count and last match time of each subscription since start-up.
 
-Counted by handle, which neither updates nor epochs alter: rows are numbered anew, handles are not. The table
-is memory that costs something only where it was written to. It is bounded: a handle's place is its remainder,
-so that the oldest subscriptions are not counted any more once `COUNTED_MAX` have been made after them. What a
-batch adds is put aside and folded in later, together with what others add: adding a few numbers costs as much
-as adding a hundred.
+Counters are indexed by handle, which is stable across updates and epochs, modulo `COUNTED_MAX`. A
+subscription is no longer counted once that many newer ones have been created. Only touched pages use memory.
+Updates are buffered to amortise NumPy's per-call overhead.
 """
 
 from __future__ import annotations
@@ -18,11 +16,11 @@ import numpy.typing as npt
 
 COUNTED_MAX = 1 << 25
 FOLDED_MATCHES = 1 << 12
-LOOKED_AT = 1 << 16  # places at a time
+LOOKED_AT = 1 << 16  # counters scanned per block
 
 
 class MatchCounters:
-    """Matches of subscriptions.
+    """Match counters indexed by subscription handle.
 
     Parameters
     ----------
@@ -37,7 +35,7 @@ class MatchCounters:
         self._counted_max = counted_max
         self._counts = _untouched(counted_max, np.uint64)
         self._last_s = _untouched(counted_max, np.uint32)
-        self._end = next_handle()  # places are in order for handles below
+        self._end = next_handle()  # slots are valid for smaller handles
         self._waiting: list[npt.NDArray[np.uint64]] = []
         self._waiting_count = 0
         self._now_s = 0
@@ -49,7 +47,7 @@ class MatchCounters:
         Parameters
         ----------
         handles : uint64[matches]
-            Not changed afterwards.
+            Must not be modified afterwards.
         now_us : int
             When the events were accepted, microseconds since the epoch.
         """
@@ -60,7 +58,7 @@ class MatchCounters:
             self.fold()
 
     def fold(self) -> None:
-        """Bring the table up to date."""
+        """Apply the buffered updates."""
         self._make_room()
         if not self._waiting:
             return
@@ -86,7 +84,7 @@ class MatchCounters:
         return counts, last_s
 
     def most(self, count: int) -> npt.NDArray[np.uint64]:
-        """Return the handles that matched most often, at most `count`, the first one first."""
+        """Return the top `count` handles by matches."""
         self.fold()
         places, least = np.zeros(0, np.int64), np.uint64(0)
         for first in range(0, min(self._end, self._counted_max), LOOKED_AT):
@@ -102,7 +100,7 @@ class MatchCounters:
     def _places(
         self, handles: npt.NDArray[np.uint64]
     ) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_] | slice]:
-        """Return the places of those handles that have one, and which they are."""
+        """Return the slots of the handles still counted, and a selector for those handles."""
         counted: npt.NDArray[np.bool_] | slice = slice(None)
         if self._end > self._counted_max:
             counted = handles >= np.uint64(self._end - self._counted_max)
@@ -110,7 +108,7 @@ class MatchCounters:
         return handles.view(np.int64), counted
 
     def _make_room(self) -> None:
-        """Forget the oldest subscriptions whose places new ones take."""
+        """Clear the slots that new subscriptions reuse."""
         end = max(self._next_handle(), self._end)
         start = max(self._end, self._counted_max, end - self._counted_max)
         self._end = end

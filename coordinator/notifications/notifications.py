@@ -1,4 +1,4 @@
-"""What one publication tells the owners that are listened to."""
+"""Groups the matches of one publication into notifications by event and owner."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 
 @dataclass(frozen=True, eq=False)
 class NotificationBatch:
-    """Notifications: one entry per event and owner, events ascending, and numbers within an event.
+    """One notification per event and owner, sorted by event and then owner number.
 
     Attributes
     ----------
@@ -41,22 +41,22 @@ class NotificationBatch:
 
     @cached_property
     def starts(self) -> npt.NDArray[np.int64]:
-        """The first entry of each event of which anybody is told: int64[e]."""
+        """The first entry of each notified event: int64[e]."""
         is_first = np.ones(len(self.event), np.bool_)
         np.not_equal(self.event[1:], self.event[:-1], out=is_first[1:])
         return np.flatnonzero(is_first)
 
     @cached_property
     def events(self) -> npt.NDArray[np.int64]:
-        """The events of which anybody is told, ascending: int64[e]."""
+        """The notified events, ascending: int64[e]."""
         return self.event[self.starts]
 
     def of_entries(self, of_events: npt.NDArray[np.int32]) -> npt.NDArray[np.int32]:
-        """Return for each entry what there is for its event: int32[k] of int32[e]."""
+        """Expand per-event values, int32[e], to per-entry values, int32[k]."""
         return np.repeat(of_events, np.diff(self.starts, append=len(self.event)))
 
     def counts(self, is_one: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
-        """Return how many entries of each of `events` are such, int64[e], of bool[k]."""
+        """Count, per event, the entries selected by the mask `is_one`."""
         found: npt.NDArray[np.int64] = np.add.reduceat(is_one, self.starts, dtype=np.int64)
         return found
 
@@ -64,7 +64,7 @@ class NotificationBatch:
 def build_notifications(
     merged: Merged, listeners: Listeners, catalogue: CatalogueReader, owner_count: int
 ) -> NotificationBatch | None:
-    """Return what a publication's matches tell, and count it in the owners' sequences; None: nothing."""
+    """Build a publication's notifications and assign their sequences; None if there are none."""
     if not len(merged.rows):
         return None
     number = listeners.numbers(catalogue.columns.owner[merged.rows], catalogue, owner_count)
@@ -90,7 +90,7 @@ def build_notifications(
 
 def _counted(number: npt.NDArray[np.int32], sequences: npt.NDArray[np.uint64]) -> npt.NDArray[np.uint64]:
     """Give each entry the next sequence of its number, in order."""
-    if np.all(number[1:] > number[:-1]):  # as of a single event
+    if np.all(number[1:] > number[:-1]):  # no repeats, as with a single event
         alone = sequences[number]
         sequences[number] += np.uint64(1)
         return alone

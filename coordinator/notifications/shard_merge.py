@@ -1,8 +1,7 @@
-"""Merge the shards' answers of one batch: what the publisher and the owners are told.
+"""Merges the shards' result pages for one batch.
 
-Each shard answers with the catalogue rows that the batch may see, by handle (`workers.matching.visibility`).
-What one shard answers in one page is the answer, but for its rows being told as handles; of several pages
-each event's handles are put in order and told once.
+Each shard returns visible catalogue rows sorted by handle (`workers.matching.visibility`). A single page only
+needs its rows mapped to handles; multiple pages are also sorted and deduplicated per event.
 """
 
 from __future__ import annotations
@@ -72,7 +71,7 @@ def merge_pages(pages: Sequence[ShardPage], event_count: int, catalogue: Catalog
 
 
 class Parts:
-    """A merged batch, by the publications of its group.
+    """Splits a merged batch into its publications.
 
     Parameters
     ----------
@@ -93,7 +92,7 @@ class Parts:
         self._merged = merged
 
     def csr(self, number: int) -> list[Buffer]:
-        """Return offsets and handles of a publication, as bytes that hold on to no other's."""
+        """Return a publication's offsets and handles as buffers that keep no other result alive."""
         offsets, handles, _ = self._merged
         if len(self.first) == 2:
             return [as_bytes(offsets), as_bytes(handles)]
@@ -104,7 +103,7 @@ class Parts:
         return [(offsets[self.first[number] : self.first[number + 1] + 1] - low).tobytes(), mine]
 
     def part(self, number: int) -> Merged:
-        """Return the matches of a publication; copied where there are others, which it may outlive by far."""
+        """Return a publication's matches, copied if a view would keep other results alive."""
         if len(self.first) == 2:
             return self._merged
         offsets, handles, rows = self._merged
@@ -119,5 +118,5 @@ def match_counts(merged: Merged) -> npt.NDArray[np.int64]:
 
 
 def as_bytes(array: npt.NDArray[Any]) -> Buffer:
-    """Return the bytes of an array: copied where they are few, as a view where they are many."""
+    """Return an array's bytes: a copy if small, a view if large."""
     return array.tobytes() if array.nbytes <= COPIED_SIZE_BYTES_MAX else array.view(np.uint8).data

@@ -1,8 +1,7 @@
-"""Events that matched nobody, for operators who want to see them.
+"""Sends events that matched no subscription to operators who listen for them.
 
-Whoever listens for them has connections like an owner's listeners, and its notifications are counted like an
-owner's, so that a loss is noticed. What is sent is bounded by time: most of a busy cluster's events may match
-nobody, and a person reads a few. The others are lost, and counted.
+The stream is rate-limited, since most events of a busy cluster may be unmatched. Excess events are dropped
+and counted, and sequence numbers expose the gaps.
 """
 
 from __future__ import annotations

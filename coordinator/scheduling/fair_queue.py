@@ -1,4 +1,4 @@
-"""Tasks that wait for a worker: one of each publisher in turn, whoever has how many."""
+"""A round-robin queue of tasks, fair among publishers."""
 
 from __future__ import annotations
 

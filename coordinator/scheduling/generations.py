@@ -1,6 +1,6 @@
-"""Generations over their lives: mapped by every worker, in force, and unlinked when nobody needs them.
+"""The life cycle of layout generations: attach, activate and unlink.
 
-The part of the scheduler that knows nothing of batches but how many are bound to each generation.
+This part of the scheduler sees batches only as a reference count on each generation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the scheduler asks the runtime to do."""
+"""Instructions that the scheduler returns for the coordinator to execute."""
 
 from __future__ import annotations
 

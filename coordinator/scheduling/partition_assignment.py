@@ -1,4 +1,4 @@
-"""Generations, and how the partitions of a layout are dealt to shards: each expects about the same work."""
+"""Assigns the partitions of a layout to shards, balancing the expected cost."""
 
 from __future__ import annotations
 

@@ -1,20 +1,18 @@
-"""The scheduler of batches, workers and generations: a pure state machine.
+"""Schedules batches, workers and generations; a pure state machine.
 
-Events go in as method calls, with the time passed in; instructions come out as a list. Nothing here
-opens a socket, reads a clock or touches a segment, so every interleaving can be explored in a test.
+Inputs are method calls that carry the time; outputs are lists of instructions. There is no I/O, so tests can
+explore any interleaving. The invariants:
 
-Rules of the file
-- A batch is bound at acceptance to (generation, counts) and has one task per shard. A task runs on
-  any ready worker of its shard that has the generation mapped and a free result slot. Tasks that wait
-  take turns by their publishers (`coordinator.scheduling.fair_queue`).
-- A worker that dies gives its tasks back. The one that it was at, by a word that it left in shared memory, is
-  the suspect: a batch that was the suspect in two deaths of the same shard is refused as poison.
-- A batch is bound to the team of its acceptance too (`coordinator.scheduling.worker_pool`): a resize to
-  another number of shards starts another team, which takes over when all its workers are ready.
-- A generation becomes current when every ready worker has it mapped, and its rows are the catalogue's: one
-  over a new catalogue segment, an *epoch*, is held until the runtime lets it go. It is dropped and unlinked
-  when it is not current, no worker is about to map it, and no unanswered batch is bound to it; never before.
-  A catalogue is unlinked with the last generation over it.
+- A batch is bound at acceptance to a generation, catalogue counts and a worker pool, and has one task per
+  shard. A task runs on any ready worker of its shard that has the generation mapped and a free result slot.
+  Waiting tasks are served round-robin by publisher.
+- A dead worker's tasks are requeued. The task it recorded in shared memory is the suspect, and a batch
+  suspected in two deaths on one shard is refused as poison.
+- Changing the shard count starts a new pool, which becomes active when all its workers are ready.
+- A generation becomes current when every ready worker has mapped it. One built over a new catalogue segment
+  (an *epoch*) is also held until the coordinator releases it.
+- A generation is unlinked only when it is not current, no worker is about to map it and no batch in flight is
+  bound to it. A catalogue segment is unlinked with its last generation.
 """
 
 from __future__ import annotations

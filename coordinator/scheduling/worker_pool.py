@@ -1,8 +1,8 @@
-"""Workers, and the teams that they form: who matches which part of the catalogue.
+"""Workers and worker pools.
 
-A team divides the catalogue among its shards in one way, and a batch is bound to the team of its acceptance.
-Replicas join a team and leave it as it is; another number of shards is another team, which takes over when
-all its workers are ready, while the old one leaves with the last batch that is bound to it.
+A pool has a fixed number of shards; replicas can be added or removed in place. Changing the shard count
+creates a new pool, which becomes active when all its workers are ready. The old pool stops after finishing
+the batches bound to it.
 """
 
 from __future__ import annotations

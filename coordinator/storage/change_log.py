@@ -1,12 +1,10 @@
-"""The durable change table: every acknowledged change of the catalogue, append-only, in SQLite.
+"""The change log: every acknowledged catalogue change, appended to a SQLite table.
 
-One thread owns the connection (`commit_thread`). Changes are handed to it in groups. A group is one row of
-the table, packed as MessagePack: the thread lets go of the interpreter once per statement and then waits for
-it behind the coordinator's own work, so a row per change would cost a wait per change.
+One thread owns the write connection (`commit_thread`). Changes are committed in groups, one MessagePack row
+per group, because the thread has to reacquire the GIL after every statement.
 
-Nothing is acknowledged before the thread's report. Changes reach the table in version order; when a
-commit fails, every group behind it fails too until the owner has rolled back and calls `resume`: what
-those groups built on was never kept.
+Changes are written in version order and acknowledged only after the commit. When a commit fails, later
+groups, which depend on it, also fail until the caller rolls back and calls `resume`.
 """
 
 from __future__ import annotations

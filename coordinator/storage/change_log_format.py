@@ -1,4 +1,4 @@
-"""The change table's tables, and how an older format becomes the present one."""
+"""The change log's SQL schema and its migrations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The clock by which validity is judged."""
+"""The non-decreasing clock used to evaluate validity windows."""
 
 from __future__ import annotations
 

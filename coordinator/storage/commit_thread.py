@@ -1,7 +1,7 @@
-"""A thread that commits whatever has queued up meanwhile in one go (group commit), and reports its fate.
+"""A background thread for group commit.
 
-The coordinator never waits for a disk: it queues work and goes on with its sockets; the report comes through
-an event file descriptor that its poller watches.
+The coordinator queues work without blocking. The thread commits everything queued at once and signals the
+results through an eventfd in the coordinator's poller.
 """
 
 from __future__ import annotations

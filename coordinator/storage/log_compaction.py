@@ -1,11 +1,9 @@
-"""The change table's live part: which of its changes still say something, and a table of those alone.
+"""Finds the live changes in the change log and removes the superseded ones.
 
-Of a subscription only the last change counts, and after its removal none: handles are never given twice, so
-this is a matter of the last version of each handle. Compaction takes the others out, group by group, in the
-order of versions and in a transaction each. Whatever is killed in between, what is left gives the same
-catalogue: a change goes after all that came before it, so no removal goes before what it removes. A snapshot
-is read together with the changes after it, so these stay as they are: whoever compacts goes no further than
-the oldest snapshot that is kept.
+Handles are never reused, so only the last change of each handle matters, and none after an unsubscribe.
+Compaction proceeds in version order, one transaction per group. It is crash-safe because an unsubscribe is
+never deleted before the changes it cancels. Callers must stop at the oldest snapshot, whose recovery needs
+every later change.
 """
 
 from __future__ import annotations

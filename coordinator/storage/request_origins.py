@@ -1,8 +1,8 @@
-"""Which request a group of changes came from: told beside the group, in its row of the change table.
+"""Keeps change requests idempotent across restarts.
 
-A client whose request was made durable, but not answered before the coordinator died, sends it again. The
-next life finds the request here and answers what was answered, or would have been, instead of doing it twice.
-What an answer says of a good item follows from its change; only refusals are kept as well.
+Each change log row records the request it came from. If the coordinator dies between commit and reply, the
+client retries and the reply is reconstructed from the log. Successful results follow from the changes, so
+only errors are stored in addition.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The schema is kept with the data: the same expressions mean other things under another one.
+"""Stores the schema with the subscriptions, whose meaning depends on it.
 
-A start without a schema takes the stored one, and so does a start with one that publishers have extended
-since (`pubsub_cluster.language.schema.extensions`). A start with another schema than these is refused while
-there are subscriptions that were made under the stored one.
+The stored schema is used when none is given or when it extends the given one. Any other schema is refused
+while subscriptions created under the stored one exist.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What was set with ``tune``, kept in the data directory: it holds after a restart until it is set back.
+"""Persists the settings made with ``tune`` in the data directory.
 
-A file of its own and not a row of the change table: a setting is written by the coordinator's loop, which
-must not wait for the committing thread, and it has nothing to do with the subscriptions that backups carry.
+They have their own file because the event loop writes them and must not wait for the commit thread, and
+because they do not belong in backups.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Packed snapshots of the catalogue: what a start reads instead of every change that was ever made.
+"""Catalogue snapshots, which spare a restart from replaying the whole change log.
 
-A snapshot says of which table it is (its lineage), up to which version, and under which schema. The change
-table still has every live subscription, so a snapshot that cannot be used costs time, never data: a clear
-warning, and the next older one or the table takes its place.
+A snapshot records the log's lineage, its last version and the schema. The log still holds every live
+subscription, so an unusable snapshot loses no data: recovery warns and falls back to an older one or to the
+log.
 """
 
 from __future__ import annotations

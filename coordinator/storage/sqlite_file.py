@@ -1,4 +1,4 @@
-"""An SQLite file of the data directory: how it is opened, and what is said when it fails."""
+"""Opens a SQLite file in the data directory and translates its errors."""
 
 from __future__ import annotations
 

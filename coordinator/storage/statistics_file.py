@@ -1,8 +1,7 @@
-"""Statistics that an operator has brought: a copy in the data directory, checked before it counts.
+"""Imports event statistics into the data directory.
 
-The keeper copies and checks, because a file may be large; the coordinator then names the copy in its
-settings, which is what puts it into force. A copy that no setting names is left over, and goes with the next
-one.
+The maintenance process copies and validates the file, which may be large. The coordinator activates the copy
+by naming it in the settings. Unreferenced copies are removed by the next import.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
-"""What must not run backwards from one life to the next: the clock, and the end of the change table.
+"""Persists the clock and commit watermarks across restarts.
 
-One page, mapped: two words per mark, the second written after the first, so that of a mark that is half
-written the smaller one counts. What was stored survives the death of every process at any instant, because
-the page belongs to the system; a loss of power may cost what was stored in the last seconds. So a mark is
-stored *after* what it tells has become durable elsewhere: it can be behind, never ahead, and a table that
-ends before its mark has lost something.
+The file is one memory-mapped page. Each watermark is written to two words in turn and read as the smaller,
+which tolerates a torn write. The page survives process crashes, but a power loss can lose recent updates. The
+commit watermark is written *after* the commit, so it can lag but never lead: a change log that ends before it
+has lost data.
 """
 
 from __future__ import annotations

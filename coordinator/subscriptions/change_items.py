@@ -1,4 +1,4 @@
-"""Items of requests that change the catalogue: what they must be, what they need and what is told of them."""
+"""Helpers to validate, size and describe the items of a change request."""
 
 from __future__ import annotations
 

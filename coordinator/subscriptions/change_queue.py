@@ -1,10 +1,9 @@
-"""Requests that change the catalogue, from arrival to the durable answer.
+"""Processes catalogue change requests, from arrival to the durable reply.
 
-A request may carry thousands of items. They are staged in slices between which the coordinator serves
-its other sockets, one connection after the other, handed to the store as groups, and applied in order
-when the store reports them durable. A request is answered when its last group is; a bad item has its
-error in the answer and leaves the others good. An item that is refused because of a change that is still
-on its way ("this id exists") shares that change's fate: the refusal is not told before it is true.
+A request may have thousands of items. They are staged in short slices, round-robin by connection, so that the
+event loop stays responsive. Each slice is committed as a group and applied once durable, and the reply
+follows the last group. An invalid item fails alone. A refusal that depends on an uncommitted change (a
+duplicate id, say) is reported only if that change commits.
 """
 
 from __future__ import annotations

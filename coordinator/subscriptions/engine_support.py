@@ -1,8 +1,7 @@
-"""What a cluster takes in whose engine is a matcher of the papers (`start --engine NAME`).
+"""Restrictions that apply with an alternative engine (``start --engine NAME``).
 
-Its language may be narrower than the project's, and it is for small catalogues: what it does not support is
-refused when it is subscribed, with its reason, and so is a subscription too many. A data directory that holds
-such subscriptions is refused at the start.
+These engines are for small catalogues and may support only part of the language. Unsupported or excess
+subscriptions are refused, as is a data directory that already contains them.
 """
 
 from __future__ import annotations

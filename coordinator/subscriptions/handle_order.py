@@ -1,8 +1,7 @@
-"""The rows of a catalogue in the order of their handles, without a sorted copy of them.
+"""Iterates catalogue rows in handle order without keeping a sorted copy.
 
-A fresh copy of the catalogue has its rows by handle, and a new subscription has the largest handle so far.
-Only what an update made comes *late*, behind larger handles. So the late rows are kept aside, in the order
-of rows, and the others are an ascending sequence to search in.
+A compacted catalogue is sorted by handle, and new subscriptions get increasing handles. Only updates add
+out-of-order (*late*) rows. Those are listed separately, and the rest can be binary-searched.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""What subscriptions say of themselves: a JSON object each, kept and told, and never looked at by matching.
+"""Subscription metadata: an optional JSON object, such as a rule's title and tags, that matching ignores.
 
-A detection rule's title, level and tags, for instance. It is durable with the change that carries it, and
-held here as the bytes that it came as, for those subscriptions only that have any.
+It is persisted with the subscription's change and held here as raw bytes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The catalogue's book-keeping: ids, handles, versions, and what is in force.
+"""Tracks subscription ids, handles and versions, and applies changes to the catalogue.
 
-A change is staged when it arrives (`Staging`) and *applied* to the shared catalogue when the store reports
-it durable, in version order; only then do batches see it and does its sender get an answer. When the store
-fails, everything staged is forgotten (`rollback`): nothing of it was ever visible.
+A change is staged on arrival (`Staging`) and *applied*, in version order, once it is durable. Only then is it
+visible to batches and acknowledged. If a commit fails, `rollback` discards everything staged.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Which change made a row of the catalogue: the way from a row back to what its owner wrote.
+"""Maps a catalogue row to the version of the change that created it.
 
-Rows and versions both grow, mostly side by side: after a bulk load row n has version n + 1. So only the rows
-are kept at which the distance between the two changes, in two flat arrays.
+Rows and versions mostly advance together (after a bulk load, row n has version n + 1), so their difference is
+run-length encoded in two arrays.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""Changes on their way to the disk: judged and numbered, in force for nobody yet.
+"""Validates and numbers changes before they are committed.
 
-A change is *staged* when it arrives: it gets its version (and a new subscription its handle) and later
-requests are judged as if it were in force. The registry takes the staged changes in version order when the
-store reports them durable; when the store fails, everything staged is forgotten (`Staging.forget`): nothing
-of it was ever visible.
+A *staged* change has a version and a handle. Later requests are validated as if it were applied, but batches
+do not see it. The registry takes staged changes in version order as they become durable, or discards them all
+if a commit fails.
 """
 
 from __future__ import annotations

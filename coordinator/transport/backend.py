@@ -1,8 +1,7 @@
-"""The coordinator's children: worker and tuner processes, their socket, their deaths.
+"""Starts child processes, exchanges messages with them and detects their exit.
 
-A child is known by its identity on the socket, which carries its pid, so a message of a dead
-predecessor is told from one of its successor. Deaths are seen on pidfds, in the same poller as the
-sockets.
+A child's socket identity includes its pid, so messages from a dead predecessor can be ignored. Exits are
+detected through pidfds in the same poller as the sockets.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The clients' socket: a ROUTER that never drops silently and never blocks the coordinator.
+"""The client-facing ROUTER socket, which never blocks and never drops silently.
 
-ROUTER_MANDATORY turns an unreachable or slow peer into an error code, where a plain ROUTER would lose
-the message. A reply that does not fit is counted; it mostly stays in the reply window and is sent when
-the client asks again (one too large for the window is worked out anew).
+ROUTER_MANDATORY reports an unreachable or slow peer as an error. A reply that cannot be sent is counted. When
+the client retries, it is served from the reply cache, or recomputed if it was too large to cache.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Replies kept for a while, so that a request that is sent again gets the answer it had.
+"""Caches recent replies so that retried requests are idempotent.
 
-Keys are the request id of a change and the (publisher, batch id) of a batch. The window is bounded by
-count and by bytes; the oldest replies leave first.
+The key is the request id for a change and (publisher, batch id) for a batch. The cache is bounded by count
+and size, and evicts the oldest replies first.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
-"""What the peers of a socket have not read yet, in bytes: of each, and of all together.
+"""Byte-based backpressure for outgoing messages, per peer and in total.
 
-ZeroMQ bounds the messages that wait for a peer, not their bytes. Asking it about every message would cost
-more than sending it, so one is followed per so many bytes sent to a peer: messages leave in turn, and when
-the followed one is out, so is everything before it. The fewer peers there are, the rarer it may be.
+ZeroMQ limits queued messages but not their size. Tracking every message would cost more than sending it, so
+only occasional ones are tracked. Messages leave in order: once a tracked one is out, so are all earlier ones.
+With fewer peers, tracking is sparser.
 
-Of the bound over all peers, half is kept for those that hold little: a peer that reads is not refused because
-some others do not.
+Half of the total limit is reserved for peers with a small backlog, so slow peers cannot starve them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""What both sockets of the coordinator have in common: receiving without a copy too many, or an exception.
+"""Socket helpers shared by the frontend and backend.
 
-A message that is not there costs more than one that is, when its absence is told by an exception; so the
-socket is asked first.
+Callers check `readable` first, because the exception from an empty socket costs more than a receive.
 """
 
 from __future__ import annotations

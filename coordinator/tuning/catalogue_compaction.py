@@ -1,13 +1,11 @@
-"""Epochs: now and then the catalogue's live rows move into a new segment, and the dead go with the old one.
+"""Compacts the catalogue by moving its live rows to a new segment, which starts a new *epoch*.
 
-The tuner copies what is live, and builds a generation over the copy, while the coordinator goes on changing
-the old catalogue. Then the copy is made the catalogue here, a slice at a time: the writer's dictionaries, and
-rows that have been appended since. When nothing is left and every worker has mapped the new generation,
-the last few changes follow and the new epoch is the catalogue, in one step: batches from then on are bound to
-it, earlier ones stay bound to the old rows until they are answered.
+The tuner copies the live rows and builds a generation over the copy while the old catalogue keeps changing.
+The coordinator then catches the copy up in slices. Once every worker has mapped the new generation, it
+applies the last changes and cuts over in one step. Batches in flight keep using the old rows.
 
-A failure anywhere, or the coordinator's end, costs the copy and nothing else: the old catalogue is complete
-until that step, and durable is what the store has, not the catalogue.
+A failure or crash loses only the copy: the old catalogue is complete until the cutover, and durability comes
+from the change log.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""New generations and epochs: when the tuner is asked for one, and what becomes of what it says."""
+"""Requests layout builds from the tuner and handles its messages."""
 
 from __future__ import annotations
 

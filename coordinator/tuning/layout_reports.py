@@ -1,8 +1,7 @@
-"""What the workers tell of the layouts that they run: how values are looked up, and what matching costs.
+"""Collects the workers' reports on lookup methods and matching cost.
 
-A worker looks at a few events of a batch now and then and counts, table by table, the keys it probes, the
-clusters it finds there and the candidates in them. Summed over the shards and priced with the tuner's
-constants, that is the observed cost beside the expected one.
+Workers occasionally sample a few events and count probes, clusters and candidates per table. Summed over
+shards and weighted by the tuner's cost constants, these give an observed cost to compare with the estimate.
 """
 
 from __future__ import annotations

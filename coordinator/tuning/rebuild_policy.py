@@ -1,16 +1,12 @@
-"""When to build a new generation: a pure rule over a few numbers.
+"""Decides when to build a new layout generation; no I/O.
 
-A generation is worth building when the delta costs the workers a tenth of their kernel time and has cost them
-as much as the last build, when it has grown large in any case, when a change of some size has come to rest,
-when a tenth of its rows are dead, or when the sample of events has become so much better, or so different,
-that its access predicates are stale.
+A build is due when the delta takes a tenth of kernel time and has cost as much as the last build, when the
+delta is large, when a sizeable series of changes ends, when a tenth of the layout's rows are dead, or when
+the event sample has grown or changed enough to make the access predicates stale.
 
-Where subscriptions come and go fast, the next delta is as large as the last one, and a build is of little
-use. So a costly delta is borne until it has cost as much as a build takes: whatever comes, that is at most
-twice what would have been best (the rule of those who rent skis until they have paid the price of a pair).
-And where most of the delta is gone before a build of it is there, it is borne several times as long: the next
-delta is judged by what has come in the time that a build takes and is still there. Not for ever: a build may
-help in another way, since constants that come again and again are then known to the layout.
+Waiting until the delta has cost one build is the ski-rental rule: it costs at most twice the optimum. Under
+high churn the delta regrows during the build, so the policy waits several times longer. It still builds
+eventually, because recurring constants then enter the layout.
 """
 
 from __future__ import annotations

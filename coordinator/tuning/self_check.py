@@ -1,6 +1,6 @@
-"""Answers of live events against brute force: which events are checked, and what came of it.
+"""Selects live events to verify by brute force, and records the results.
 
-The tuner compares (`tuner.self_check`), at its low priority, when it has borrowed a batch to sample anyway.
+The tuner runs the comparison (`tuner.self_check`) at low priority, on batches that it samples anyway.
 """
 
 from __future__ import annotations

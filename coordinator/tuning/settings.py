@@ -1,4 +1,4 @@
-"""What an operator may set while the cluster works: the tuner's thresholds, and how often it acts."""
+"""Tuning settings that an operator can change while the cluster runs."""
 
 from __future__ import annotations
 

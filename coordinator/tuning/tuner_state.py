@@ -1,8 +1,7 @@
-"""The tuner as the coordinator sees it: its process, the batches lent to it, the build under way.
+"""The coordinator's view of the tuner process: its borrowed chunk and its build in progress.
 
-The tuner borrows a chunk of the slab to sample its events, and builds one generation at a time. When it
-dies, what it borrowed is taken back, a half-written segment is removed, and a new process is started;
-the generation in force is not touched.
+The tuner borrows slab chunks to sample events and builds one generation at a time. If it dies, the chunk is
+reclaimed, partial segments are removed and it is restarted. The active generation is unaffected.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
-"""A ring of records that one process writes and any number read, without asking anybody.
+"""A lock-free ring buffer of multicast records with one writer and many readers.
 
-Positions count bytes and only grow; a record lies at its position modulo the ring's size, never across its
-end. A reader gets a position to read up to by a message, copies what lies between, and compares position and
-checksum afterwards: the writer never waits for it and overwrites what it has not read. Whoever is lapped
-finds another record, or half of one, in its place, and knows that it has missed some
-(`pubsub_cluster.client.transport.ring_reader`). The format is `pubsub_cluster.protocol.multicast`.
+Positions are increasing byte counts. A record is stored at its position modulo the ring size and never wraps.
+The writer does not wait for readers. A reader learns the end position from a message, copies the data, then
+verifies position and checksum to detect being overrun (`client.transport.ring_reader`). The format is defined
+in `protocol.multicast`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
-"""Counters that anyone may watch from outside, without disturbing the cluster.
+"""Shared-memory counters that other processes can read without disturbing the cluster.
 
-One segment: a table of names, and for each *slot* (a process) one padded word per name. A word has one writer
-and is written by one aligned 8-byte store, which is whole for every reader on 64-bit machines (checked when
-this module is loaded); nothing orders one word after another, so a snapshot is a set of hints. A process
-that takes over a slot goes on from the values that it finds: counters never run backwards.
+The segment holds a table of names and, for each *slot* (process), one padded word per name. Each word has one
+writer and is updated by an aligned 8-byte store, which is atomic on 64-bit machines (checked at import).
+Words are not ordered against each other, so a snapshot is approximate. A replacement process continues from
+the slot's values.
 
-A slot also has the task that its process is at, so that others know what it died of: what a process has
-stored is seen although it was killed in the next moment.
+A slot also records the current task, which identifies what a crashed worker was doing.
 
     value: | slot 0 counter 0, 56 bytes of padding | slot 0 counter 1 ... | slot 1 counter 0 ...
 """

@@ -1,4 +1,4 @@
-"""Groups of owners for multicast, on their way from the tuner, who forms them, to the coordinator."""
+"""The segment in which the tuner passes multicast groups to the coordinator."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Result slots: a worker's pages of matches on their way to the coordinator.
+"""Result slots: shared buffers in which workers return pages of matches.
 
-Slots are fixed and each is one worker's: it writes a page, says so in a message, and does not touch the slot
-until the coordinator has read the page and said so. Pages are cut by the worker so that each fits; an event
-whose matches do not fit goes on in the next page, with the same event first.
+Each slot belongs to one worker, which writes a page, announces it in a message and leaves the slot alone
+until the coordinator has read it. An event whose matches do not fit continues at the start of the next page.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
 """The batch slab: payloads of accepted batches, one per chunk, read in place by the workers.
 
-The coordinator alone places and releases; it keeps the free list in its own memory, so nothing here is
-locked. A worker reads a chunk between the message that names it and its answer; the coordinator releases the
-chunk only after all answers. No free chunk is an answer (`None`), not a wait.
+Only the coordinator allocates and releases chunks, from a private free list, so no locks are needed. It
+releases a chunk after all workers have replied. When none is free, allocation returns None instead of
+blocking.
 
-A chunk has room for the largest batch, but its pages are reserved only as far as batches have reached,
-and the chunk released last is used first: small batches keep the slab small.
+Each chunk can hold the largest batch, but pages are reserved on demand and chunks are reused last-in,
+first-out, so small batches use little memory.
 
     | header size | buffer count | (start, size) of each buffer | header JSON | buffer | buffer | ...
 
-Behind the last buffer stand `SPARE_BYTES` that mean nothing and may be read.
+`SPARE_BYTES` of readable padding follow the last buffer.
 """
 
 from __future__ import annotations

@@ -3,10 +3,11 @@
     rows -> clauses -> literals -> predicates -> constants -> heap;  predicates -> attributes -> heap
     windows -> rows -> id text;  rows -> owners -> heap
 
-Everything is appended, in this order: pages reserved, columns written, counts grown in the writer, counts
-told in a message (`shm.catalogue.writer`). A batch is bound to the counts and the version of one moment; a
-reader never looks beyond them (`shm.catalogue.reader`). Only ``removed_version`` changes in place, from 0 to
-the version that removes the row, so a comparison with an older version gives the same answer at any time.
+The catalogue is append-only. A batch is bound to the counts and version at its acceptance, and readers never
+look beyond those counts. Only ``removed_version`` changes in place, from 0 to the removing version, so
+readers of older versions are unaffected.
+
+Start with `writer`, then `reader`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
-"""Many subscriptions as columns: for benchmarks, pipelines and whoever has them as arrays already.
+"""Columnar input for appending many subscriptions without per-row Python work.
 
-Distinct predicates are given once and named by position, clauses and literals as counts and arrays, text ids
-as sizes and bytes. Nothing is done per subscription in Python, so six million take seconds. What is checked
-here is what would make the catalogue unreadable; whether a clause makes sense is the caller's affair, as
-with `NormalForm`: literals of a clause sorted and without repeats.
+Distinct predicates are listed once and referenced by index. Only structural consistency is checked; as with
+`NormalForm`, the caller must sort and deduplicate the literals of each clause.
 """
 
 from __future__ import annotations

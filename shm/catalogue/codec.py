@@ -1,6 +1,6 @@
-"""Canonical predicates as numbers in columns, and back.
+"""Encodes canonical predicates as catalogue columns and decodes them.
 
-A predicate that comes back is equal to the one that went in (an integral number comes back as int).
+A round trip gives an equal predicate; integral numbers are decoded as int.
 """
 
 from __future__ import annotations

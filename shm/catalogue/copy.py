@@ -1,8 +1,7 @@
-"""Copy a catalogue's live rows into an empty one: with them goes what they use, and nothing else.
+"""Copies the live rows of a catalogue into an empty one, in handle order.
 
-The copy holds what a `CatalogueWriter` would hold after a fresh load of the same subscriptions in the order
-of their handles: predicates, constants, attributes and owners that no live row uses stay behind, the others
-keep their order. Everything is copied column by column, a block of rows at a time.
+Unreferenced predicates, constants, attributes and owners are dropped; the rest keep their order. Copying is
+vectorised over blocks of rows.
 """
 
 from __future__ import annotations

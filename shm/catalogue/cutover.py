@@ -1,9 +1,7 @@
-"""Go over from a catalogue to a copy of it that was made while it changed.
+"""Catches a compacted copy up with the catalogue and switches to it.
 
-Somebody copied the rows that were live as of some version (`shm.catalogue.copy`), which took a while. Here
-the catalogue's writer carries over what has changed since: rows appended, rows removed. It does so a slice at
-a time, so that its process can do other things in between, and goes on appending to the old catalogue until
-`finish`. What is in the writer's memory alone (which predicate has which number) is carried over as well.
+Rows may be appended or removed while the copy (`shm.catalogue.copy`) is made. These changes and the writer's
+interning dictionaries are transferred in short slices. The old catalogue remains writable until `finish`.
 """
 
 from __future__ import annotations

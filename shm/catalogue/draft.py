@@ -1,4 +1,4 @@
-"""What is about to be appended to the catalogue: numbered, measured, and forgotten when it does not fit."""
+"""Prepares an append to the catalogue so that it can be rolled back if it does not fit."""
 
 from __future__ import annotations
 

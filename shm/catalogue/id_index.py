@@ -1,16 +1,14 @@
-"""Text id -> catalogue row, at about twenty bytes per subscription: the ids themselves stay in the catalogue.
+"""A hash index from subscription id to catalogue row, at about 20 bytes per entry. Not thread-safe.
 
     tags: int32[buckets, SLOTS], 0 where free       rows: int32[buckets, SLOTS]
 
-The ids of a request are looked for, entered and taken out all at once: a bucket is a line of the cache, and
-what is done in it is a few operations on arrays. Any slot of a bucket may hold an id, so taking one out
-is to free its slot. The few ids whose bucket is full are in a dictionary.
+A bucket's tags fill one cache line, and bulk operations are vectorised. An id may use any slot of its bucket,
+so deletion needs no tombstones. Ids whose bucket is full overflow into a dictionary.
 
-Buckets grow in number one after the other, as ids are entered (linear hashing: W. Litwin, VLDB 1980), so that
-no insertion waits for millions of others to be moved: bucket b is split in two, b and b plus the number
-of buckets at the last doubling, by the next bit of each tag. The tag is 31 bits of Python's own hash of the
-text, whose key is secret and differs per process, so nobody can make ids that collide; where a tag is equal,
-the catalogue's text is compared. One thread.
+The table grows by linear hashing (W. Litwin, VLDB 1980), which avoids long rehash pauses: bucket b splits
+into b and b plus the bucket count at the last doubling, by the next bit of each tag. A tag is 31 bits of
+Python's randomised string hash, which resists crafted collisions. The ids stay in the catalogue and are
+compared when tags match.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Append packed catalogues to one: column by column, with every predicate and owner numbered once.
+"""Appends packed catalogues to a catalogue, deduplicating predicates and owners.
 
-What parts of a catalogue say alike is stored once in the whole. Nothing is done per row in Python: a
-predicate costs some microseconds for each packed catalogue that has it.
+Rows are copied with array operations; each predicate of each input costs a few microseconds in Python.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The catalogue's live rows as columns without gaps: what a fresh load in the order of handles would hold.
+"""Packs the live rows of a catalogue into dense columns, in handle order.
 
-Rows come by handle; clauses, literals and id texts follow them. Predicates, constants, attributes and owners
-keep their order and lose those that no live row needs; so does the heap. Nothing is done per row in Python.
+Unreferenced predicates, constants, attributes, owners and heap bytes are dropped; the rest keep their order.
+There is no per-row Python work.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Read the catalogue: its columns as they are, or one item at a time.
+"""Read-only access to the catalogue, by column or by item.
 
-A reader looks at nothing beyond the `CatalogueCounts` of the message it works on. Pages beyond them may not
-be there, and reading one would take memory.
+Readers must stay within the `CatalogueCounts` of the message they are handling. Later pages may be
+unallocated, and reading them would allocate memory.
 """
 
 from __future__ import annotations

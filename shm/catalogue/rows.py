@@ -1,7 +1,7 @@
-"""What the narrow columns of the catalogue say of many rows or clauses at once.
+"""Vectorised lookups of clauses, literals, ids and validity windows by row.
 
-Rows and clauses lie in the order in which they were appended, so each tells only where the next one starts;
-few rows have a validity window, so windows are a side table by row.
+Rows and clauses are contiguous, so only start offsets are stored. Validity windows are rare and live in a
+side table.
 """
 
 from __future__ import annotations

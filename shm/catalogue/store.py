@@ -1,4 +1,4 @@
-"""Room of the catalogue: its columns, how many of each there may be, and pages reserved step by step.
+"""The catalogue's storage: columns, capacities and incremental page reservation.
 
 The segment is sparse: its virtual size follows from `Limits.subscriptions_max` and the ratios below, its real
 size from what has been appended. Pools (all but the rows) are sized generously, since virtual size is free.

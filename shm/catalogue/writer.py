@@ -1,9 +1,8 @@
 """Append subscriptions to the catalogue.
 
-There is one writer, the coordinator. Everything is appended behind what any reader has been told of, column
-by column; only then do the counts grow, here in the writer's memory, and a message may carry them. A crash at
-any instant leaves nothing that a reader looks at: counts are never in the segment. The one word that changes
-in place is a row's ``removed_version``.
+There is a single writer. It reserves pages, writes the columns and only then increases its counts. Counts
+reach readers in messages and are never stored in the segment, so a crash cannot expose a partial append. Only
+``removed_version`` is modified in place.
 
 Equal predicates, attributes and owners are stored once. An append that fails changes nothing.
 """

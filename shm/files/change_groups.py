@@ -1,7 +1,6 @@
-"""Changes of the catalogue as they are kept: in groups, each packed as MessagePack.
+"""The stored format of catalogue changes: groups encoded as MessagePack.
 
-A group is a row of the change table, or a column of a packed file: of a backup, or of a layout folder that a
-cluster may start from.
+A group is a row of the change log, or a column of a packed file in a backup or layout folder.
 """
 
 from __future__ import annotations

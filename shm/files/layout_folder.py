@@ -1,16 +1,15 @@
-"""A catalogue and its layouts as files: built anywhere, mapped by whoever matches, with one copy per host.
+"""A catalogue and its layouts as files that matching processes can memory-map and share.
 
-    DIR/current.json                          which generation is in force
-    DIR/generation-000001/manifest.json       schema, parts, how they were made
-    DIR/generation-000001/part-00000.packed   live rows of a part of the catalogue, and the layout of them
-    DIR/generation-000001/changes-00000.packed  the changes that make subscriptions: what their owners wrote
-    DIR/generation-000001/refused/            rows that were put aside, and why
+    DIR/current.json                            the active generation
+    DIR/generation-000001/manifest.json         schema, parts and build information
+    DIR/generation-000001/part-00000.packed     the live rows of one part, and their layout
+    DIR/generation-000001/changes-00000.packed  the subscriptions as originally written
+    DIR/generation-000001/refused/              rejected rows and their errors
 
-A part is complete in itself: its rows, and an index of exactly these. A catalogue that fits a host is one
-part. Files are packed (`shm.files.packed_file`): a part that is damaged, or of another version, is refused. A
-generation is written beside the others and becomes the one in force by a rename; the last few are kept for
-those who still read them. Whoever only matches reads parts alone; a cluster that starts from a folder
-(`coordinator.maintenance.layout_import`) takes the changes into its table.
+Each part is self-contained; a catalogue that fits on one host has one part. Damaged or incompatible files are
+refused (`shm.files.packed_file`). A new generation is activated by an atomic rename, and the last few are
+kept for existing readers. Matching needs only the parts; a cluster also imports the changes
+(`coordinator.maintenance.layout_import`).
 """
 
 from __future__ import annotations

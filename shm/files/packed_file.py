@@ -1,14 +1,13 @@
-"""A file of named columns: complete and checked, or refused.
+"""A checksummed container file of named columns.
 
-    magic and format, 64 bytes | section | section | ... | contents, JSON | 40 bytes: where they are, checksum
+    magic and format (64 bytes) | section | section | ... | table of contents (JSON) | trailer (40 bytes)
 
-Sections begin at multiples of 64 bytes and are raw arrays in little-endian order; each has a CRC-32 in the
-contents, which have one in the last bytes of the file. A file is written beside its place, synchronised, and
-renamed to it, so whatever has the name is complete, unless the disk damaged it: then it is refused, and the
-error says what was found.
+Sections are raw little-endian arrays aligned to 64 bytes. The table of contents has a CRC-32 for each, and
+the trailer has the table's position and CRC-32. Files are written under a temporary name, synced and renamed,
+so a partial file is never visible.
 
-It is synchronised in steps: whoever makes anything else durable meanwhile waits behind all that the disk has
-been given, and a change of the catalogue would wait for a whole snapshot.
+Data is synced incrementally; otherwise a concurrent change log commit would wait for a whole snapshot to
+reach the disk.
 """
 
 from __future__ import annotations

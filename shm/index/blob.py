@@ -1,7 +1,7 @@
-"""The form of a layout's blob, and how the keys of hash tables are mixed; shared by builder and kernels.
+"""The binary format of a layout's blob and the hash of table keys, shared by the builder and kernels.
 
-The blob is int32 words. What a slot or a key leads to is a chain of *sections*; a section holds entries with
-equally many residuals of each sort:
+The blob is an array of int32 words. A slot or key points to a chain of *sections*. All entries of a section
+have the same number of residual predicates of each kind:
 
     head | LONG: f, u, i, t | LABELS: k, k digits | RUNS: m | m literals, m stops | columns | n targets
 
@@ -15,33 +15,34 @@ otherwise, in this order:
                           n times three halves of words
     t test columns        literals over `predicate_test`
 
-A section of narrow intervals of mixed attributes and nothing else may have a *front* instead of columns,
-which its negative head tells (FRONT). It begins a line of memory, and so does what follows it in a chain:
+A section with only narrow intervals over mixed attributes may use a block prefilter instead of columns,
+marked by a negative head (FRONT). It and its successor in the chain are aligned to a cache line:
 
     head | LABELS: k, k digits | up to an even word | blocks | n rows of i narrow intervals | n targets
 
-A block is for eight entries; its numbers are of 64 bits. The first one holds three attributes of 16 bits;
-then each of them has two, with a byte for each entry: 128 - first, and last, both as the label's seven
-highest bits (`code_shifts`). An entry without a positive interval of the attribute has 128 and 127, which
-all labels pass, and an entry that does not exist 0 and 0, which none passes. So an entry may hold only where
+A block covers eight entries in 64-bit words. The first word holds three 16-bit attributes. Each attribute
+then has two words with one byte per entry: 128 - first, and last, using the label's top seven bits
+(`code_shifts`). An entry without a positive interval on the attribute stores 128 and 127 (always passes);
+padding stores 0 and 0 (never passes). An entry can match only if
 
     (128 - first + label) & (last + 128 - label)
 
-has the bit of 128 for each attribute; one addition is for eight entries. Its row tells whether it does.
+has bit 7 set for every attribute. One addition tests eight entries (SIMD within a register), and survivors
+are checked exactly against their rows.
 
 With RUNS there are no uniform columns, and the first flag column (the first test column when f is 0) is
 run-length encoded: run j covers the entries up to ``stops[j]``. A literal is ``2 * predicate + negated``; a
 target >= 0 is a layout row, a target < 0 is ``~program``. With LABELS the section is only for the key of
 these digits, whatever else has the same number. With ONCE all targets are rows that cannot be reached twice.
 
-A uniform column is checked by a loop over neighbouring bytes (halves of words with WIDE):
+A uniform column is checked by a loop over contiguous bytes (16-bit values with WIDE):
 
     attribute << COLUMN_SHIFT | SORTED | WIDE | FIRST | LAST | common | n first labels | n (MAX - last labels)
 
-With SORTED the entries of the section ascend by the first number of the column, so that those that may hold
-are the first ones. Without FIRST all entries have the first label `common`, and no first labels follow;
-likewise LAST; with both there is no `common`. Last labels are stored as their distance from the largest
-number, so that either is a comparison by ``<=``. The data are filled up to whole words with zeros.
+With SORTED, entries ascend by the column's first number, so the candidates form a prefix. Without FIRST, all
+entries share the first label `common` and no first labels are stored; likewise for LAST. With both flags
+there is no `common`. Last labels are stored as MAX - last so that both bounds use ``<=``. The data is
+zero-padded to whole words.
 """
 
 from __future__ import annotations

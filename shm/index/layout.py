@@ -1,18 +1,17 @@
-"""A layout: one complete, immutable index of the catalogue, as arrays (`shm.segments.columns`, family
-"layout").
+"""A layout: an immutable index of the catalogue, stored as the ``layout`` family of columns.
 
 Predicates are numbered so that *points* (one label) come first, by attribute and label, then bits, then all
 others. The first two have a *flag*, set while an event that satisfies them is matched.
 
-There are two ways in. *Slots*: every point, every bit, one "present" slot per attribute, one "always" slot,
-in this order; `access_start` leads from a slot to its clusters. *Tables*: the digits of a table's parts,
-each the point of a label or a cell, make a key, ``sum(digit * part_multiplier) - table_offset``, which leads
-to a position directly or through a hash with linear probing. A table hangs off one attribute of its schema.
-Each way ends at sections of the blob (`shm.index.blob`). A cluster of a slot belongs to a partition;
-a key's partition follows from table and key (`shm.index.blob.partition_of`).
+There are two access paths, both ending at sections of the blob (`shm.index.blob`):
 
-The arrays are read-only, whether they lie in private memory (as the builder returns them) or in a shared
-segment.
+- *Slots*: in order, one per point, one per bit, one "present" slot per attribute and one "always" slot.
+  `access_start` maps a slot to its clause clusters, each of which belongs to a partition.
+- *Tables*: each part of a table contributes a digit (a label's point, or a cell) to the key ``sum(digit *
+  part_multiplier) - table_offset``, which is looked up directly or by hashing with linear probing. A table is
+  anchored at one of its attributes. `partition_of` gives a key's partition.
+
+The arrays are read-only, in both private and shared memory.
 """
 
 from __future__ import annotations

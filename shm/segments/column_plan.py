@@ -1,4 +1,4 @@
-"""Where the columns of a family lie: from the table (`shm.segments.columns`) and lengths to offsets."""
+"""Computes column offsets from the column table (`shm.segments.columns`) and a segment's lengths."""
 
 from __future__ import annotations
 

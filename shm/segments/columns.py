@@ -1,13 +1,14 @@
-"""ONE table of every column in shared memory; `shm.segments.column_plan` does all offset arithmetic by it.
+"""The single definition of every shared-memory column.
 
-A *family* is a list of columns that lie one after the other in a segment (or in each of its equal *cells*:
-chunks, slots). A column's length is named by a symbol; `plan` turns the lengths into offsets. A segment of a
-family starts with the stamp (`shm.segments.header`) and its lengths, so that a reader needs nothing but the
-name, and the stamp's layout version is a checksum of the family's table: older segments are refused after a
-change.
+A *family* is a list of columns stored consecutively in a segment, or in each of its equal *cells* (chunks,
+slots). Lengths are symbolic, and `column_plan` turns them into offsets. A segment starts with a stamp
+(`shm.segments.header`) and its lengths, so a reader needs only its name.
 
     | stamp 64 bytes | lengths int64[symbols] | column | column | ...
     | stamp 64 bytes | lengths int64[symbols] | cell 0: columns | cell 1: columns | ...
+
+A family's layout version is a checksum of its column names, dtypes, length symbols and framing. Changing
+those invalidates existing segments and stored files; descriptions can be edited freely.
 
 `docs/internals/shared-memory.md` is generated from this table by ``python -m pubsub_cluster.shm.columns``
 (``--check`` compares). To add a column, add a line; to add a symbol, use it.

@@ -1,8 +1,7 @@
-"""A segment of one family of columns: created from its lengths, attached by its name.
+"""A segment that holds one family of columns.
 
-The creator writes the lengths behind the stamp; whoever attaches reads them there, plans the same
-offsets (`shm.segments.column_plan`) and gets every column by name. That the segment is complete is told by a
-message, never by the segment.
+The creator stores the lengths after the stamp, and readers compute the same offsets from them. The segment
+has no completion flag: the creator announces it in a message.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
-"""The 64-byte stamp at the front of every segment: stamp at create, refuse at attach.
+"""The 64-byte header (*stamp*) of every segment.
 
-A process that attaches a segment knows nothing but a name, and the name may be a leftover of another
-version, another machine's copy or somebody else's file. So every segment starts with a stamp that says what
-it is, and `check_stamp` refuses anything else, with what was expected and what was found. The magic is
-written last: a stamp that is half written is no stamp.
+A segment name may refer to a stale, incompatible or unrelated file, so the stamp is validated on attach. The
+magic is written last, which makes a partial stamp invalid.
 
     offset  0        8        12       16          24         32          40       56            64
             | magic  | layout | byte   | generation| owner    | owner     | kind   | payload     |

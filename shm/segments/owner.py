@@ -1,10 +1,8 @@
-"""Who answers for a segment, told by its name: a process, by pid *and* start time.
+"""Segment names, ownership and clean-up of orphaned segments.
 
-A pid alone is used again sooner or later; with the start time in clock ticks since boot
-(``/proc/<pid>/stat``, field 22) the pair names one process for the life of the machine's kernel, which is
-also the life of ``/dev/shm``. A zombie counts as dead: its maps are gone. Segments are named after their
-owner, ``pubsub-<cluster>-<pid>-<start>-<kind>-<generation>``, so leftovers of dead ones are found by a look
-at the directory, without opening anything.
+Pids are reused, so an owner is a pid plus its start time (``/proc/<pid>/stat``, field 22). The pair is unique
+until reboot, which also clears ``/dev/shm``. Zombies count as dead. Segments are named
+``pubsub-<cluster>-<pid>-<start>-<kind>-<generation>``, so a directory listing reveals orphans.
 """
 
 from __future__ import annotations

@@ -1,17 +1,13 @@
-"""One wrapper around `multiprocessing.shared_memory.SharedMemory` that closes its traps.
+"""A fixed-size shared-memory segment that avoids the pitfalls of `multiprocessing.shared_memory`.
 
-- The standard resource tracker unlinks a segment under its living owner as soon as any process that had
-  attached it ends. Python 3.13 has ``track=False``; before, the constructor's code runs here with a private
-  copy of its globals in which the tracker does nothing: no global is patched, no tracker process starts.
-- ``close()`` under a live NumPy view raises or crashes. Here closing only lets go: the map belongs to its
-  views (all made by `np.frombuffer`) and goes with the last of them, in any order, silently.
-- A failed attach calls ``unlink()``; here it does not. Nothing is ever unlinked but by an explicit call.
-- A tmpfs file may be larger than its file system; touching it then kills with SIGBUS. So the size is
-  compared with the free space and the pages are reserved (`os.posix_fallocate`) before use, all at once or
-  range by range (*sparse* segments: a large virtual size, of which only reserved ranges may be touched; even
-  reading elsewhere takes a page).
-
-Names say who answers for a segment (`shm.segments.owner`). A segment never changes its size.
+- The resource tracker unlinks a segment when any attached process exits. Python 3.13 has ``track=False``; on
+  older versions the constructor runs with a private copy of its globals in which the tracker is a no-op.
+- ``close()`` raises or crashes while a NumPy view exists. Here it only drops a reference, and the mapping
+  lives as long as its views.
+- A failed attach calls ``unlink()``. Here unlinking is always explicit.
+- Touching a page of a full tmpfs raises SIGBUS, so pages are reserved with `os.posix_fallocate` before use. A
+  *sparse* segment reserves range by range, and only reserved ranges may be accessed: even a read allocates a
+  page.
 """
 
 from __future__ import annotations

@@ -1,13 +1,12 @@
-"""What is kept for durable receivers until they acknowledge it: an account without sockets, disk or clock.
+"""Tracks notifications until durable receivers acknowledge them; a pure state machine.
 
-A *receiver* is an owner and a name. A *record* is what one publication tells receivers; a *share* is what it
-tells one of them: notifications with consecutive sequences. A receiver's sequences count from 1 and are never
-given twice. Its queue is a run of them, ``head`` to ``next - 1``, which grows at the end and shrinks at the
-front alone: acknowledging is cumulative, and what goes beyond the bounds goes from the front. So two numbers
-say what a receiver still has to get, and a gap in what it gets is what it has lost.
+A *receiver* is identified by an owner and a name. A *record* holds all durable notifications of one
+publication, and a *share* is one receiver's part of it. Each receiver's sequence numbers start at 1, and its
+queue is the contiguous range ``head`` to ``next - 1``. Acknowledgements are cumulative and quotas evict the
+oldest entries, so the queue shrinks only from the front and a gap in the sequence means loss.
 
-A record is told nobody before it is durable (`committed`). When the disk refuses it, it and all behind it
-never were (`failed`): their sequences are given again.
+A record is sent only after it is `committed`. If its write `failed`, it and all later records are rolled
+back; only then are sequence numbers reused.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from pubsub_cluster.coordinator.delivery.durable.receivers import (
 from pubsub_cluster.language.errors import LimitError, ProtocolError
 
 KNOWN_EVENTS_MAX = 200_000
-"""Of the life before, the youngest: their publishers may not have had answers, and publish again."""
+"""Recent events remembered from before a restart, to deduplicate retried publications."""
 
 
 class StoredShare(NamedTuple):
@@ -40,14 +39,14 @@ class StoredShare(NamedTuple):
 
 
 class Staged(NamedTuple):
-    """A record on its way to the disk, and the shares to be stored with it."""
+    """An uncommitted record and its shares."""
 
     number: int
     shares: list[StoredShare]
 
 
 class Push(NamedTuple):
-    """What a receiver is to be sent next: some notifications at most, from a sequence on, of a record."""
+    """The next range of notifications to send to a receiver from one record."""
 
     receiver: Receiver
     record: int
@@ -56,14 +55,14 @@ class Push(NamedTuple):
 
 
 class Settled(NamedTuple):
-    """What the disk has to learn: receivers that have moved on, and records of which nothing is kept."""
+    """A checkpoint to persist: advanced receivers and records that can be deleted."""
 
     receivers: list[StoredReceiver]
     finished: list[int]
 
 
 class Outbox:
-    """All durable receivers and what is kept for them.
+    """All durable receivers and their pending notifications.
 
     Parameters
     ----------
@@ -88,7 +87,7 @@ class Outbox:
         records: Iterable[tuple[int, str, str, int, list[StoredShare]]],
         last_receiver: int,
     ) -> None:
-        """Take over what is stored.
+        """Load the stored state.
 
         Parameters
         ----------
@@ -131,7 +130,7 @@ class Outbox:
         if receiver is None or last < receiver.head:
             return
         while receiver.queue and receiver.queue[-1].last >= stored.first:
-            # It was refused, and written all the same; these are the sequences' second owners.
+            # A write reported as failed reached the disk, and its sequences were reused.
             refused = receiver.queue.pop()
             receiver.size_bytes -= refused.size_bytes
             self._close(refused)
@@ -142,12 +141,12 @@ class Outbox:
     # ---- receivers -----------------------------------------------------------------------------
 
     def make(self, owner: str, name: str) -> Receiver:
-        """Make a receiver; it is told nothing until it is durable, and `is_open`.
+        """Create a receiver. It gets no notifications until it is stored and `is_open`.
 
         Raises
         ------
         LimitError
-            There are too many.
+            The receiver limit is reached.
         """
         if len(self.receivers) >= self._bounds.receivers_max:
             raise LimitError(
@@ -163,7 +162,7 @@ class Outbox:
         return receiver
 
     def forget(self, receiver: Receiver) -> bytes | None:
-        """Remove a receiver and all that is kept for it; return the connection that it had."""
+        """Remove a receiver and its notifications; return its connection."""
         identity = receiver.identity
         self.receivers.remove(receiver)
         self._moved.discard(receiver)
@@ -176,7 +175,7 @@ class Outbox:
     def stage(
         self, publisher: str, batch_id: str, told: Mapping[str, Sequence[tuple[int, int]]], size_bytes: int
     ) -> Staged | None:
-        """Enter what a publication tells.
+        """Queue the notifications of a publication, pending commit.
 
         Parameters
         ----------
@@ -189,8 +188,7 @@ class Outbox:
         Returns
         -------
         Staged or None
-            None when no receiver is told anything that it is not told already: a publication of a life
-            before, published again, adds nothing to what was kept of it.
+            None if there is nothing new, as when a publication is retried after a restart.
         """
         known = self._known.get((publisher, batch_id), {})
         record = Record(self._next_record, size_bytes)
@@ -215,7 +213,7 @@ class Outbox:
         return Staged(record.number, stored)
 
     def committed(self, number: int) -> list[Receiver]:
-        """A record is durable; return the receivers that may be sent something now."""
+        """Mark a record durable; return the receivers that now have something to send."""
         record = self._records[number]
         record.is_committed = True
         found: list[Receiver] = []
@@ -232,7 +230,7 @@ class Outbox:
         return found
 
     def failed(self, number: int) -> None:
-        """A record was refused by the disk: it and all behind it never were."""
+        """Roll back a record whose write failed, and all later ones."""
         for record in list(reversed(self._records.values())):
             if record.number < number:
                 return
@@ -286,11 +284,11 @@ class Outbox:
         return found
 
     def pushed(self, push: Push, count: int) -> None:
-        """So many notifications of a push are on their way."""
+        """Mark `count` notifications as in flight."""
         push.receiver.pushed += count
 
     def acknowledge(self, number: int, sequence: int) -> Receiver | None:
-        """Take an acknowledgement of all up to a sequence; return its receiver, None for a forgotten one.
+        """Acknowledge up to `sequence`; return the receiver, or None if it was removed.
 
         Raises
         ------
@@ -314,7 +312,7 @@ class Outbox:
     # ---- bounds, and what is over --------------------------------------------------------------
 
     def lost(self, number: int) -> int:
-        """A record cannot be read: its receivers will see a gap; return how many they are."""
+        """Mark a record unreadable; return the number of receivers that will see a gap."""
         record = self._records.get(number)
         if record is None or record.is_lost:
             return 0
@@ -328,7 +326,7 @@ class Outbox:
         return len(record.shares)
 
     def settled(self) -> Settled | None:
-        """Return what the disk has to learn since the last call; None: nothing."""
+        """Return a checkpoint of the progress since the last call, or None."""
         if not self._moved and not self._finished:
             return None
         moved, self._moved = self._moved, set()
@@ -337,7 +335,7 @@ class Outbox:
         return Settled(rows, finished)
 
     def settle_again(self, settled: Settled) -> None:
-        """The disk has refused it: it will be told again."""
+        """Requeue a checkpoint whose write failed."""
         found = [self.receivers.get(row.number) for row in settled.receivers]
         self._moved.update(receiver for receiver in found if receiver is not None)
         self._finished += settled.finished

@@ -1,4 +1,4 @@
-"""What a publication tells durable receivers, as it is stored: each event once, however many hear of it."""
+"""The stored format of an outbox record. Each event is stored once for all its receivers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MATCH_SIZE_BYTES = 32
 
 
 class Entry(msgspec.Struct, array_like=True):
-    """An event and the subscriptions of one owner that it matched; the event by its place in the body."""
+    """An event's index in the body, and the subscriptions of one owner that it matched."""
 
     place: int
     handles: list[int]
@@ -24,12 +24,12 @@ class Entry(msgspec.Struct, array_like=True):
 
 
 class Body(msgspec.Struct, array_like=True):
-    """What a record says.
+    """The contents of an outbox record.
 
     Attributes
     ----------
     events : list of (int, bytes)
-        Index in the publication and JSON, of each event that somebody hears of.
+        Index in the publication and JSON of each notified event.
     parts : dict of str to list of Entry
         By owner; events ascending.
     """
@@ -38,7 +38,7 @@ class Body(msgspec.Struct, array_like=True):
     parts: dict[str, list[Entry]]
 
     def told(self) -> dict[str, list[tuple[int, int]]]:
-        """Return by owner what `Outbox.stage` asks for: index of each event, and about its size in bytes."""
+        """Return each owner's event indices and approximate sizes, for `Outbox.stage`."""
         found = {}
         for owner, entries in self.parts.items():
             events = [(self.events[entry.place], len(entry.ids)) for entry in entries]
@@ -57,7 +57,7 @@ class StoredRecord(NamedTuple):
 
     @property
     def crc(self) -> int:
-        """Of its body."""
+        """CRC-32 of the body."""
         return zlib.crc32(self.body)
 
 
@@ -68,7 +68,7 @@ _decode_body = msgspec.msgpack.Decoder(Body).decode
 
 
 class OpenRecord:
-    """A record taken apart, from which pushes are made."""
+    """A decoded record, from which pushes are built."""
 
     def __init__(self, publisher: str, batch_id: str, shares: list[StoredShare], body: Body) -> None:
         self.publisher = publisher
@@ -113,12 +113,12 @@ class OpenRecord:
 
 
 def open_record(publisher: str, batch_id: str, shares: bytes, body: bytes, crc: int) -> OpenRecord:
-    """Take a stored record apart.
+    """Verify and decode a stored record.
 
     Raises
     ------
     StoreError
-        It is not what was written.
+        The record is damaged.
     """
     try:
         if zlib.crc32(body) != crc:

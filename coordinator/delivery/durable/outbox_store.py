@@ -1,16 +1,14 @@
-"""The outbox on the disk: receivers, and records that they have not all acknowledged; SQLite.
+"""SQLite storage for durable receivers and their unacknowledged records.
 
-One thread writes and reads (`coordinator.storage.commit_thread`): what has queued up meanwhile is one
-transaction. A record is one row with all of its receivers, for the same reason as a group of changes is one
-(`coordinator.storage.change_log`). Its shares stand in a column before its body, so that a start reads no
-bodies.
+One thread does all I/O, with group commit (`coordinator.storage.commit_thread`). A record and all its shares
+form one row, because every statement costs a wait for the GIL. The shares column precedes the body so that
+start-up does not read bodies.
 
-When a record cannot be written, those behind it fail too until `resume`: their sequences build upon it. What
-is settled is tried again by whoever asked; reading goes on.
+After a failed write, later records also fail until `resume`, since their sequence numbers depend on it. Reads
+continue, and the caller retries failed checkpoints (`Settled`).
 
-Pages that become free are used again; those beyond `FREE_PAGES_KEPT` are given back to the disk, so many at a
-time (`Shrink`) that a record behind them waits for some milliseconds. SQLite does that in files that were
-made for it; one that was not becomes such a file when it is opened and nothing is kept in it.
+Free pages beyond `FREE_PAGES_KEPT` are released in steps of a few milliseconds (`Shrink`). This needs
+incremental auto-vacuum; a file without it is converted when it is opened with no records.
 """
 
 from __future__ import annotations
@@ -80,7 +78,7 @@ class AddReceiver(NamedTuple):
 
 
 class RemoveReceiver(NamedTuple):
-    """Forget a receiver."""
+    """Delete a receiver."""
 
     receiver: int
 
@@ -92,14 +90,14 @@ class ReadRecords(NamedTuple):
 
 
 class Shrink(NamedTuple):
-    """Give some free pages back."""
+    """Return some free pages to the file system."""
 
 
 Job: TypeAlias = StoredRecord | AddReceiver | RemoveReceiver | Settled | ReadRecords | Shrink
 
 
 class JobResult(NamedTuple):
-    """What became of a job: `error` is None when it is durable, or read.
+    """The outcome of a job; `error` is None on success.
 
     Attributes
     ----------
@@ -119,12 +117,12 @@ class OutboxStore:
     ----------
     data_dir : Path
     durability : str
-        As of the change table: ``full`` or ``normal``.
+        ``full`` or ``normal``, as for the change log.
 
     Attributes
     ----------
     free_pages : int
-        Beyond those that are kept, after the last write.
+        Releasable pages after the last write.
 
     Raises
     ------
@@ -135,7 +133,7 @@ class OutboxStore:
     def __init__(self, data_dir: Path, durability: str) -> None:
         self.path = data_dir / OUTBOX_FILE
         self._file = SqliteFile(self.path, durability, "outbox of durable receivers")
-        self._connection: sqlite3.Connection | None = None  # the thread's
+        self._connection: sqlite3.Connection | None = None  # owned by the commit thread
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         self.free_pages = 0
         with self._file.explained("opened"), contextlib.closing(self._connect()) as connection:
@@ -170,7 +168,7 @@ class OutboxStore:
             return found, int(last)
 
     def records(self) -> Iterator[tuple[int, str, str, int, list[StoredShare]]]:
-        """Yield what `Outbox.restore` takes over, the oldest record first."""
+        """Yield the records for `Outbox.restore`, oldest first."""
         with self._file.explained("read"), contextlib.closing(self._connect()) as connection:
             for number, publisher, batch_id, size_bytes, shares in connection.execute(_LIST):
                 yield number, publisher, batch_id, size_bytes, self._shares(number, shares)
@@ -195,7 +193,7 @@ class OutboxStore:
         self._thread.put(job)
 
     def poll(self) -> list[JobResult]:
-        """Return the jobs whose fate is known since the last call, in order."""
+        """Return the jobs completed since the last call, in order."""
         return self._thread.poll()
 
     def resume(self) -> None:
@@ -203,7 +201,7 @@ class OutboxStore:
         self._failure = None
 
     def close(self) -> None:
-        """Do what is queued and end the thread; `poll` still gives the last reports."""
+        """Drain the queue and stop the thread; `poll` still returns the last results."""
         self._thread.close()
 
     def _connect(self) -> sqlite3.Connection:
@@ -221,7 +219,7 @@ class OutboxStore:
                     _write(self._own_connection(), records, others)
             except StoreError as refused:
                 error = refused
-            except Exception as defect:  # the thread must live: its jobs fail, nothing waits for ever
+            except Exception as defect:  # fail the jobs but keep the thread alive
                 error = StoreError("the outbox of durable receivers could not be written", seen=repr(defect))
         if records and error is not None:
             self._failure = error
@@ -230,7 +228,7 @@ class OutboxStore:
         return self._reports(jobs, error)
 
     def _look_at_pages(self, is_shrinking: bool) -> None:
-        """Give free pages back, if that is asked for, and see how many are left; nothing depends on it."""
+        """Optionally release free pages, then count the rest; best effort."""
         try:
             connection = self._own_connection()
             if is_shrinking:  # as a script: `execute` takes the first step only, which is one page
@@ -302,14 +300,14 @@ def _write(
 
 
 def _free_pages(connection: sqlite3.Connection) -> int:
-    """Return how many pages could be given back."""
+    """Return the number of releasable pages."""
     if _pragma(connection, "auto_vacuum") != _INCREMENTAL:
         return 0
     return max(_pragma(connection, "freelist_count") - FREE_PAGES_KEPT, 0)
 
 
 def _let_it_shrink(connection: sqlite3.Connection) -> None:
-    """Make the file one that can give pages back; where records are kept in it, that would take too long."""
+    """Enable incremental vacuum, unless stored records would make that slow."""
     is_empty = connection.execute("SELECT 1 FROM records LIMIT 1").fetchone() is None
     if is_empty and _pragma(connection, "auto_vacuum") != _INCREMENTAL:
         connection.execute(f"PRAGMA auto_vacuum = {_INCREMENTAL}")

@@ -1,4 +1,4 @@
-"""How much may be kept for durable receivers."""
+"""Storage quotas for durable receivers."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 
 
 class OutboxQuotas(NamedTuple):
-    """What the outbox may hold.
+    """Limits on the size of the outbox.
 
     Attributes
     ----------
     receivers_max : int
     notifications_max, size_bytes_max : int
-        Of one receiver; the oldest are dropped beyond it. One publication is kept whatever its size.
+        Per receiver; the oldest are dropped first. One publication is kept regardless of size.
     shares_max, all_size_bytes_max : int
-        Of all together; the oldest record is dropped beyond it.
+        Across all receivers; the oldest record is dropped first.
     """
 
     receivers_max: int = 1_000
@@ -27,7 +27,7 @@ class OutboxQuotas(NamedTuple):
 
     @classmethod
     def of(cls, config: ClusterConfig) -> OutboxQuotas:
-        """Return the bounds that an operator has set."""
+        """Return the configured quotas."""
         return cls(
             config.durable_receivers_max,
             config.durable_notifications_max,

@@ -1,4 +1,4 @@
-"""Durable receivers: who they are, what is queued for them, and which connection each is told by."""
+"""Durable receivers, their queues and their connections."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from typing import NamedTuple
 
 @dataclass(slots=True, eq=False)
 class Record:
-    """What one publication tells receivers.
+    """The durable notifications of one publication.
 
     Attributes
     ----------
     number : int
         Ascending.
     size_bytes : int
-        Of its body on the disk.
+        Size of the stored body.
     shares : list of Share
     open_count : int
-        Shares of which something is still kept.
+        Shares with pending notifications.
     is_lost : bool
         It cannot be read any more.
     """
@@ -35,7 +35,7 @@ class Record:
 
 @dataclass(slots=True, eq=False)
 class Share:
-    """What a record tells one receiver: the sequences ``first`` to ``last``."""
+    """One receiver's part of a record: the sequences ``first`` to ``last``."""
 
     record: Record
     receiver: Receiver
@@ -51,22 +51,21 @@ class Receiver:
     Attributes
     ----------
     number : int
-        Never given to another receiver.
+        Never reused.
     acked : int
         The last sequence that was acknowledged.
     head, kept, next : int
-        The first sequence that is kept, the last one that is durable, and the next one to be given.
+        The oldest stored sequence, the last committed one, and the next to assign.
     dropped : int
-        Notifications that were given up, ever.
+        Total notifications dropped.
     queue : deque of Share
     size_bytes : int
-        Of what is durable in the queue.
+        Committed bytes in the queue.
     is_open : bool
-        It is durable itself, and is told of publications.
+        Whether the receiver is stored and accepts notifications.
     identity : bytes or None
-        The connection that is told, and of that: `window` is how many notifications it may have
-        unacknowledged, `pushed` the next sequence to be sent, `cursor` the place in the queue to look at for
-        it, `is_blocked` that it had no room lately.
+        The current connection. `window` limits its unacknowledged notifications, `pushed` is the next
+        sequence to send, `cursor` is its queue position, and `is_blocked` signals backpressure.
     """
 
     number: int
@@ -116,11 +115,11 @@ class Receivers:
         return len(self._by_number)
 
     def __iter__(self) -> Iterator[Receiver]:
-        """Yield all, in the order in which they were made."""
+        """Yield the receivers in creation order."""
         return iter(self._by_number.values())
 
     def __contains__(self, receiver: Receiver) -> bool:
-        """Tell whether a receiver is not forgotten."""
+        """Return whether a receiver still exists."""
         return receiver.number in self._by_number
 
     def get(self, number: int) -> Receiver | None:
@@ -155,9 +154,9 @@ class Receivers:
             del self._by_owner[receiver.owner]
 
     def connect(self, receiver: Receiver, identity: bytes, window: int) -> bytes | None:
-        """Let a connection have a receiver's notifications, all unacknowledged ones again.
+        """Attach a connection to a receiver and rewind to its first unacknowledged notification.
 
-        Returns the connection that had them until now, if that is another one.
+        Returns the connection it replaces, if any.
         """
         before = receiver.identity
         self.disconnect(receiver, before)
@@ -167,7 +166,7 @@ class Receivers:
         return None if before == identity else before
 
     def disconnect(self, receiver: Receiver, identity: bytes | None) -> None:
-        """Stop telling a connection; one that is not told is no error."""
+        """Detach a connection from a receiver; idempotent."""
         if identity is None or receiver.identity != identity:
             return
         receiver.identity = None
@@ -177,6 +176,6 @@ class Receivers:
             del self._by_identity[identity]
 
     def gone(self, identity: bytes) -> None:
-        """A connection has gone."""
+        """Detach a closed connection from all its receivers."""
         for receiver in list(self._by_identity.get(identity, ())):
             self.disconnect(receiver, identity)

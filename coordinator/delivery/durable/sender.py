@@ -1,7 +1,7 @@
-"""Sends durable receivers what is kept for them.
+"""Sends stored notifications to durable receivers.
 
-As far as a receiver's window and its connection have room; from memory while a record is young, and from the
-disk otherwise. A few pushes are sent in each turn of the coordinator's loop, receiver by receiver.
+Each receiver's window and connection queue provide backpressure. Recent records come from a cache and older
+ones from disk. Each event-loop iteration sends a bounded number of pushes, round-robin.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from pubsub_cluster.protocol.messages import Buffer, notify_frames
 
 PUSH_SIZE_BYTES_MAX = 1 << 20
 PUSHES_PER_TURN = 128
-PUSHES_PER_RECEIVER = 16  # and turn, while others wait
+PUSHES_PER_RECEIVER = 16  # per loop iteration, for fairness
 READ_RECORDS_MAX = 256
 READ_SIZE_BYTES_MAX = 4 << 20
 OPEN_SIZE_BYTES_MAX = 32 << 20
@@ -28,7 +28,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class DurableSender:
-    """Who may be sent something, and the records that are at hand.
+    """Schedules pushes to ready receivers and caches decoded records.
 
     Parameters
     ----------
@@ -36,9 +36,9 @@ class DurableSender:
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
     read : callable
-        Has the disk read records; `on_read` is told of them.
+        Starts an asynchronous read, which completes in `on_read`.
     on_push : callable
-        ``on_push(owner, notifications, size_bytes)`` is told of what was sent, repeats included.
+        ``on_push(owner, notifications, size_bytes)`` is called for each push, including redeliveries.
     """
 
     def __init__(
@@ -63,19 +63,19 @@ class DurableSender:
         return bool(self._ready)
 
     def wake(self, receiver: Receiver) -> None:
-        """A receiver may have something to get."""
+        """Mark a connected receiver as ready."""
         if receiver.identity is not None:
             self._ready[receiver] = None
 
     def try_again(self) -> None:
-        """Those who had no room may have some now."""
+        """Retry blocked receivers."""
         for receiver in self._outbox.receivers.connected():
             if receiver.is_blocked:
                 receiver.is_blocked = False
                 self._ready[receiver] = None
 
     def work(self) -> None:
-        """Send a turn's worth of pushes."""
+        """Send up to `PUSHES_PER_TURN` pushes."""
         left = PUSHES_PER_TURN
         for receiver in list(self._ready):
             if left <= 0:
@@ -108,7 +108,7 @@ class DurableSender:
         return True
 
     def _read(self, receiver: Receiver) -> None:
-        """Ask the disk for what a receiver is sent next, unless that is on its way."""
+        """Request a receiver's next records, unless that read is in flight."""
         wanted = self._outbox.upcoming(receiver, READ_RECORDS_MAX, READ_SIZE_BYTES_MAX)
         if wanted[0] in self._reading:
             return
@@ -116,17 +116,17 @@ class DurableSender:
         try:
             self._ask(ReadRecords(numbers))
         except StoreError:
-            receiver.is_blocked = True  # for a while
+            receiver.is_blocked = True  # until `try_again`
             return
         self._reading.update(numbers)
 
     def on_read(self, numbers: Sequence[int], done: JobResult) -> None:
-        """Take records that the disk was asked for; one that is damaged is lost."""
+        """Cache the records read, and mark damaged ones as lost."""
         self._reading.difference_update(numbers)
         if done.error is not None:
             log.error("stored notifications for durable receivers cannot be read: %s", done.error)
             for receiver in self._outbox.receivers.connected():
-                receiver.is_blocked = True  # for a while
+                receiver.is_blocked = True  # until `try_again`
             return
         for number, record in (done.found or {}).items():
             if record is not None:
@@ -140,11 +140,11 @@ class DurableSender:
         self._ready.update(dict.fromkeys(self._outbox.receivers.connected()))
 
     def end(self, receiver: Receiver, identity: bytes, why: str) -> None:
-        """Tell a connection that it has a receiver's notifications no longer."""
+        """Notify a connection that it is detached from a receiver."""
         self._offer(identity, notify_frames({**_header(receiver, "", "", []), "ended": why}))
 
     def sweep(self) -> None:
-        """Find connections that are gone: a push without events says nothing."""
+        """Send empty pushes to detect closed connections."""
         for receiver in self._outbox.receivers.connected():
             if receiver.identity is not None:
                 self._offer(receiver.identity, notify_frames(_header(receiver, "", "", [])))
@@ -157,7 +157,7 @@ class DurableSender:
             return False
 
     def remember(self, number: int, record: OpenRecord) -> None:
-        """Have a record at hand, and let go of the one that was used longest ago where there are many."""
+        """Add a record to the LRU cache."""
         self.close(number)
         self._open[number] = record
         self._open_bytes += record.size_bytes
@@ -165,7 +165,7 @@ class DurableSender:
             self.close(next(iter(self._open)))
 
     def close(self, number: int) -> None:
-        """Let go of a record."""
+        """Evict a record from the cache."""
         record = self._open.pop(number, None)
         if record is not None:
             self._open_bytes -= record.size_bytes

@@ -1,7 +1,7 @@
-"""Durable receivers between their connections, the outbox and its disk.
+"""Connects the `Outbox` state machine to its storage and to clients.
 
-`Outbox` decides; here its decisions are carried out: a publication's record goes to the disk (`keep`), and
-the publisher's answer waits for it; when it is durable, `DurableSender` sends it.
+`keep` queues a publication's record for writing. Once it is committed, the publisher gets its reply and
+`DurableSender` sends the notifications.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ SHOWN_MAX = 100
 
 
 class DurableService:
-    """All durable receivers of a cluster.
+    """Handles requests, storage and delivery for durable receivers.
 
     Parameters
     ----------
@@ -79,9 +79,9 @@ class DurableService:
         self.outbox.restore(*_stored(store))
         for receiver in self.outbox.receivers:
             on_owner(receiver.owner, True)
-        self._asking: dict[int, list[tuple[bytes, str, int]]] = {}  # of receivers that are not durable yet
+        self._asking: dict[int, list[tuple[bytes, str, int]]] = {}  # requests awaiting a receiver's commit
         self._forgetting: dict[int, list[tuple[bytes, str]]] = {}
-        self._outstanding: dict[int, int] = {}  # bytes of records on their way to the disk
+        self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
         self._pusher = DurableSender(self.outbox, send, store.put, on_pushed)
         self.work = self._pusher.work
@@ -90,7 +90,7 @@ class DurableService:
 
     @property
     def wake_fd(self) -> int:
-        """Readable when the disk has something to say."""
+        """Readable when storage jobs have completed."""
         return self._store.wake_fd
 
     @property
@@ -104,7 +104,7 @@ class DurableService:
         return self._pusher.busy
 
     def start(self) -> None:
-        """Begin to write."""
+        """Start the commit thread."""
         self._store.start()
 
     # ---- requests ------------------------------------------------------------------------------
@@ -112,12 +112,12 @@ class DurableService:
     def listen(
         self, identity: bytes, request: str, owner: str, name: str, window: Any
     ) -> dict[str, Any] | None:
-        """Let a connection have a receiver's notifications; return the reply, None: it comes later.
+        """Attach a connection to a receiver; return the reply, or None if it is deferred.
 
         Raises
         ------
         ProtocolError, LimitError, StoreError
-            The window is none, there are too many receivers, or too much waits for the disk.
+            The window is invalid, there are too many receivers, or the write queue is full.
         """
         window = WINDOW_DEFAULT if window is None else window
         if type(window) is not int or not 1 <= window <= WINDOW_MAX:
@@ -139,13 +139,13 @@ class DurableService:
         return None
 
     def unlisten(self, identity: bytes, owner: str, name: str) -> None:
-        """Stop telling a connection; its receiver stays, and what is kept for it."""
+        """Detach a connection, keeping the receiver and its notifications."""
         receiver = self.outbox.receivers.find(owner, name)
         if receiver is not None:
             self.outbox.receivers.disconnect(receiver, identity)
 
     def forget(self, identity: bytes, request: str, owner: str, name: str) -> dict[str, Any] | None:
-        """Remove a receiver and all that is kept for it; return the reply, None: it comes later."""
+        """Remove a receiver and its notifications; return the reply, or None if it is deferred."""
         receiver = self.outbox.receivers.find(owner, name)
         if receiver is None or not receiver.is_open:
             return {"forgotten": False}
@@ -154,12 +154,12 @@ class DurableService:
         return None
 
     def acknowledge(self, number: Any, sequence: Any) -> None:
-        """Take an acknowledgement of everything up to a sequence; that of a forgotten receiver says nothing.
+        """Acknowledge up to `sequence`; ignored for a removed receiver.
 
         Raises
         ------
         ProtocolError
-            It is no number, or of what was never told.
+            An argument is not an integer, or the sequence does not exist yet.
         """
         if type(number) is not int or type(sequence) is not int:
             raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
@@ -178,14 +178,14 @@ class DurableService:
     # ---- publications --------------------------------------------------------------------------
 
     def keep(self, publisher: str, batch_id: str, body: Body) -> int:
-        """Keep what a publication tells; return the record that its answer waits for, 0: none.
+        """Store a publication's notifications; return the record its reply must wait for, or 0.
 
         Raises
         ------
         BusyError
-            The disk is behind.
+            The write queue is full.
         LimitError
-            It tells more than fits a record.
+            The record is too large.
         """
         encoded = encode_body(body)
         if len(encoded) > RECORD_SIZE_BYTES_MAX:
@@ -223,7 +223,7 @@ class DurableService:
     # ---- the disk ------------------------------------------------------------------------------
 
     def poll(self) -> None:
-        """Take in what the disk has reported."""
+        """Handle completed storage jobs."""
         for done in self._store.poll():
             match done.job:
                 case StoredRecord(number):
@@ -280,7 +280,7 @@ class DurableService:
     # ---- what time makes due, and the end -----------------------------------------------------
 
     def tick(self, now_s: float) -> None:
-        """Do what time alone makes due."""
+        """Run periodic work."""
         if not self._settling and now_s - self._settled_at_s >= SETTLE_S:
             self._settled_at_s = now_s
             self._settle()
@@ -305,20 +305,20 @@ class DurableService:
             self.outbox.settle_again(settled)
 
     def _shrink(self) -> None:
-        """Let the file give pages back while no publisher waits for it."""
+        """Release free pages while no write is pending."""
         if self._store.free_pages and not self._shrinking and not self._outstanding:
-            with contextlib.suppress(StoreError):  # another time
+            with contextlib.suppress(StoreError):  # retried later
                 self._store.put(Shrink())
                 self._shrinking = True
 
     def close(self) -> None:
-        """Have the disk learn the last of it; answers that waited are given."""
+        """Write a final checkpoint and send the deferred replies."""
         self._settle()
         self._store.close()
         self.poll()
 
     def status(self) -> dict[str, Any]:
-        """Return what an operator is told, receivers with most waiting first."""
+        """Return the status, listing the largest backlogs first."""
         receivers = sorted(self.outbox.receivers, key=lambda one: -one.waiting_count)
         shown = [
             {

@@ -1,9 +1,9 @@
-"""Sends records to groups: into a ring for readers on this host, as messages for all others.
+"""Multicast transport: a shared-memory ring for local readers and ZeroMQ messages for the rest.
 
-One socket, an XPUB. Readers of the ring subscribe to a group's *wake* topic and are sent positions; others to
-its *whole* topic and are sent the records. Who has subscribed to what comes in on the same socket
-(`coordinator.delivery.multicast.membership`). Nothing here waits for anybody: a subscriber without room
-misses a message, and sees it by the sequences; a missed wake-up is made good by the next.
+Both use one XPUB socket. Ring readers subscribe to a group's *wake* topic and receive positions; other
+readers subscribe to its *whole* topic and receive the records. The socket also reports subscriptions (see
+`membership`). Sending never blocks: a slow subscriber misses messages and detects the gap in the sequence
+numbers. A missed wake-up is covered by the next one.
 """
 
 from __future__ import annotations
@@ -19,15 +19,14 @@ from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
 
 QUEUED_MESSAGES_MAX = 256
 MESSAGE_SIZE_BYTES_MAX = 256 << 10
-"""Of a record that is sent as a message. A subscriber that does not read holds back 64 MiB at most, and all
-such subscribers the same bytes."""
+"""Largest record sent as a message. Stalled subscribers share at most 64 MiB of queued data."""
 SUBSCRIPTION_SIZE_BYTES_MAX = 256
 EVENTS_PER_TURN_MAX = 4_096
 _SUBSCRIBED, _WHOLE = 1, b"r"
 
 
 class Broadcast:
-    """The way to groups.
+    """The XPUB socket and ring buffer that carry multicast records.
 
     Parameters
     ----------
@@ -35,14 +34,14 @@ class Broadcast:
         Where to bind.
     ring : BroadcastRing
     life : bytes
-        Part of every topic, so that nobody hears another life's records.
+        Incarnation id, included in every topic to exclude stale subscribers.
 
     Attributes
     ----------
     endpoint : str
-        Where this host's connections are made.
+        Endpoint for local connections.
     record_count, message_count : int
-        Records since the start, and messages that the socket was given.
+        Records and socket messages sent since start-up.
     """
 
     def __init__(self, endpoints: Sequence[str], ring: BroadcastRing, life: bytes) -> None:
@@ -55,13 +54,13 @@ class Broadcast:
         self.socket.setsockopt(zmq.MAXMSGSIZE, SUBSCRIPTION_SIZE_BYTES_MAX)
         bind(self.socket, endpoints)
         self.endpoint = endpoints[0]
-        self._whole: set[bytes] = set()  # whole topics that somebody has subscribed to
+        self._whole: set[bytes] = set()  # whole topics with subscribers
         self._due: dict[tuple[int, int], None] = {}  # groups that are to be woken
         self.record_count = 0
         self.message_count = 0
 
     def subscriptions(self) -> Iterator[tuple[bytes, bool]]:
-        """Yield the tokens that connections have subscribed to (True), or lost (False), since then."""
+        """Yield the tokens subscribed (True) or unsubscribed (False) since the last call."""
         for _ in range(EVENTS_PER_TURN_MAX):
             try:
                 event = self.socket.recv(zmq.NOBLOCK)
@@ -98,7 +97,7 @@ class Broadcast:
             self._publish(topic, b"".join(pieces))
 
     def wake(self) -> None:
-        """Wake the readers of all groups that were sent something: once, whatever that was."""
+        """Send one wake-up to each group that has new records."""
         if not self._due:
             return
         position = self.ring.position.to_bytes(8, "little")

@@ -1,9 +1,8 @@
-"""What the ways of delivery cost on this machine; prints them as one JSON object.
+"""Measures unicast and multicast costs on this machine and prints them as JSON.
 
-Started by module name, ``python -m pubsub_cluster.coordinator.delivery.multicast.calibration_process``, by
-the tuner when it is asked for groups first. One process plays both sides over real sockets and a ring.
-Sending is measured by the processor time of the process, so that what sockets do in threads of their own
-counts, on both sides; a receipt in vain by that of the thread that reads.
+The tuner starts this process when it is first asked for multicast groups. It acts as both sender and
+receiver, over real sockets and a ring. Sending is measured in process CPU time, to include ZeroMQ's I/O
+threads; an unwanted receipt is measured in the reading thread's CPU time.
 """
 
 from __future__ import annotations
@@ -39,19 +38,19 @@ from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.system.process import tie_to_parent
 
 _LIFE = bytes(LIFE_SIZE_BYTES)
-NICENESS = 10  # what is going on comes first
+NICENESS = 10  # yield to the running cluster
 REPETITIONS = 25
 MESSAGES = 50
 REST_S = 0.01
-"""Until sockets have handed over what they were given."""
+"""Time for the sockets to flush."""
 RING_BYTES = 1 << 22
 OWNERS = 100
-"""That a record tells something; the reader is none of them."""
+"""Owners addressed by each record; the reader is not among them."""
 EVENT = orjson.dumps({"bst": "B", "name": 12.25, "quote": 9.5, "volume": 1_000, "text": "some more of it"})
 
 
 def measure_costs(messages: int = MESSAGES, repetitions: int = REPETITIONS) -> DeliveryCosts:
-    """Measure; the least of some repetitions counts, so that a busy machine disturbs it little."""
+    """Return the minimum costs over several repetitions, to reduce noise from other load."""
     found = []
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -78,7 +77,7 @@ def measure_costs(messages: int = MESSAGES, repetitions: int = REPETITIONS) -> D
 
 @contextmanager
 def _pair(sender: Any, receiver: Any, endpoint: str, messages: int) -> Iterator[tuple[Any, Any]]:
-    """Connect two sockets that hold so many messages."""
+    """Connect two sockets with queues large enough for `messages`."""
     with sender, receiver:
         for socket in (sender, receiver):
             socket.linger = 0
@@ -95,7 +94,7 @@ def _spent_ns(clock: Callable[[], int], work: Callable[[], None]) -> int:
 
 
 def _push(socket: Any, identity: bytes, messages: int) -> None:
-    """Tell one receiver as many events, each in a message of its own."""
+    """Unicast `messages` notifications."""
     for sequence in range(messages):
         told = {"event_index": 0, "sequence": sequence, "handles": [sequence], "ids": ["one"]}
         body = [{**told, "event": orjson.Fragment(EVENT)}]
@@ -105,7 +104,7 @@ def _push(socket: Any, identity: bytes, messages: int) -> None:
 
 
 def _send_records(socket: Any, ring: BroadcastRing, messages: int) -> None:
-    """Write as many records, and wake the reader for each."""
+    """Write `messages` records, waking the reader for each."""
     topic = wake_topic(_LIFE, 1, 1)
     for _ in range(messages):
         end = ring.write(_record(), 1, 1)
@@ -114,7 +113,7 @@ def _send_records(socket: Any, ring: BroadcastRing, messages: int) -> None:
 
 
 def _read_unwanted(socket: Any, framed: bytes, messages: int) -> None:
-    """Wake up for as many records that tell this reader nothing."""
+    """Receive and discard `messages` records addressed to other owners."""
     mine = np.array([2 * OWNERS], np.int32)
     for _ in range(messages):
         socket.recv_multipart()
@@ -125,7 +124,7 @@ def _read_unwanted(socket: Any, framed: bytes, messages: int) -> None:
 
 
 def _record() -> list[bytes]:
-    """Return a record that tells some owners one match each."""
+    """Return a record with one match per owner."""
     count = np.arange(OWNERS + 1, dtype=np.int64)
     sequence = np.zeros(OWNERS, np.uint64)
     columns = Columns(count[:-1].astype(np.int32), sequence, count, sequence, count, b"x" * OWNERS)

@@ -1,19 +1,17 @@
-"""The distribution method (RIABOV section 4): by which way an event goes to those who want to hear of it.
+"""Chooses unicast or multicast for each event (Riabov et al., section 4).
 
-    nobody is interested                          nothing is sent; such an event is not in `NotificationBatch`
-    all who have joined are interested            one record for everybody, the group `EVERYBODY`
+    no owner is interested                        nothing is sent
+    all joined owners are interested              multicast to `EVERYBODY`
     the event lies in the catch-all set S_0       unicast
     few of its group's members are interested     unicast
-    else                                          one record for the group; the others filter it out
+    otherwise                                     multicast to the group; other members discard it
 
-"Few" is a share of the group's members below a threshold t (RIABOV-12; the paper prints the share with #S_q
-for #M_q). One is set by the operator, or it follows from what the ways cost here: with s interested among m
-members, s unicasts cost s * u, and a record g for sending it and w for each of the m - s who get it in vain,
-so that the record pays where s * (u + w) >= g + m * w. What a receipt costs that is not in vain is the same
-either way. No threshold lets a record go out that nobody is interested in.
+"Few" means a fraction of the members below a threshold t (the paper prints #S_q for #M_q in this fraction).
+The operator sets t, or it is derived from measured costs. With s of m members interested, unicast costs s *
+u, and multicast costs g plus w for each of the m - s unwanted receipts. Multicast therefore wins when s * (u
++ w) >= g + m * w. A wanted receipt costs the same either way.
 
-Groups were formed of subscriptions as they were: who is interested now and is no member is told by unicast,
-whatever becomes of the event, and does not count.
+Groups can be stale. An interested owner outside the group is notified by unicast and does not count in s.
 """
 
 from __future__ import annotations
@@ -32,16 +30,16 @@ Bools = npt.NDArray[np.bool_]
 
 
 class DeliveryCosts(NamedTuple):
-    """What the ways cost on this machine, nanoseconds.
+    """Delivery costs on this machine, in nanoseconds.
 
     Attributes
     ----------
     unicast_ns : float
         u: to send one notification over a connection.
     group_ns : float
-        g: to send one record to a group, whoever is in it.
+        g: to send one record to a group of any size.
     wasted_ns : float
-        w: a receipt in vain, for the one who gets it.
+        w: to receive and discard an unwanted record.
     """
 
     unicast_ns: float = 8_000.0
@@ -54,12 +52,12 @@ DEFAULT_COSTS = DeliveryCosts()
 
 
 class MulticastRule(NamedTuple):
-    """When a record to a group pays.
+    """Decides when multicast is cheaper than unicast.
 
     Attributes
     ----------
     threshold : float, optional
-        The least share of the members who are interested; None: it follows from the costs.
+        Minimum fraction of interested members; None derives it from the costs.
     costs : DeliveryCosts
     """
 
@@ -67,20 +65,20 @@ class MulticastRule(NamedTuple):
     costs: DeliveryCosts = DEFAULT_COSTS
 
     def least(self, members: I8) -> npt.NDArray[np.float64]:
-        """Return how many of so many members have to be interested, at least."""
+        """Return the minimum number of interested members for each group size."""
         if self.threshold is not None:
             return np.asarray(self.threshold * members, np.float64)
         unicast_ns, group_ns, wasted_ns = self.costs
         return np.asarray((group_ns + wasted_ns * members) / (unicast_ns + wasted_ns), np.float64)
 
     def pays(self, interested: I8, members: I8) -> Bools:
-        """Return where a record to so many members pays, of whom so many are interested."""
+        """Return a mask of the cases in which to multicast."""
         found: Bools = (interested > 0) & (interested >= self.least(members))
         return found
 
 
 class Members:
-    """Who gets a group's records, for looking up.
+    """Lookup table of group membership.
 
     Parameters
     ----------
@@ -99,7 +97,7 @@ class Members:
         self.numbers = members
         count = max(members, default=EVERYBODY) + 1
         width = 1 + max((int(numbers.max(initial=-1)) for numbers in members.values()), default=-1)
-        # A row more, for `UNICAST`, and a column more, for numbers beyond all: nobody is in either.
+        # An extra empty row for `UNICAST` and an extra empty column for out-of-range numbers.
         self._holds = np.zeros((count + 1, width + 1), np.bool_)
         for group, numbers in members.items():
             self._holds[group, numbers] = True
@@ -111,19 +109,19 @@ class Members:
         return len(self.size) - 1
 
     def holds(self, group: Any, number: I4) -> Bools:
-        """Return whether owners are members of groups, element by element; of `UNICAST` nobody is."""
+        """Test membership element-wise; `UNICAST` has no members."""
         found: Bools = self._holds[group, np.minimum(number, self._holds.shape[1] - 1)]
         return found
 
 
 def least_interested(members: Members, rule: MulticastRule) -> float:
-    """Return how many have to be interested in an event before a record can pay, to whatever group."""
+    """Return the fewest interested owners that justify multicast to any group."""
     sizes = members.size[members.size > 0]
     return max(1.0, float(rule.least(sizes).min(initial=np.inf)))
 
 
 def decide(told: NotificationBatch, members: Members, group: I4, rule: MulticastRule) -> I4:
-    """Return the way of each event that anybody is told of.
+    """Choose the delivery path of each notified event.
 
     Parameters
     ----------
@@ -136,8 +134,7 @@ def decide(told: NotificationBatch, members: Members, group: I4, rule: Multicast
     Returns
     -------
     int32[e]
-        A group, `EVERYBODY` or `UNICAST`. With a group go the interested who are its members, and the others
-        by unicast.
+        A group, `EVERYBODY` or `UNICAST`. Interested non-members always get a unicast.
     """
     everybody = told.counts(members.holds(EVERYBODY, told.number))
     to_all = (everybody == members.size[EVERYBODY]) & rule.pays(everybody, everybody)
@@ -151,25 +148,25 @@ def decide(told: NotificationBatch, members: Members, group: I4, rule: Multicast
 
 
 class DecisionCounters:
-    """What all decisions came to; what each group was sent is in `DeliveryCounters`.
+    """Totals of delivery decisions; `DeliveryCounters` has the per-group figures.
 
     Attributes
     ----------
     unicasts, sent, received, in_vain : int
-        Notifications that went alone, records, their receipts and those in vain.
+        Unicast notifications, multicast records, their receipts, and unwanted receipts.
     """
 
     def __init__(self) -> None:
         self.unicasts = self.sent = self.received = self.in_vain = 0
 
     def record(self, receipts: int, useful: int) -> None:
-        """Count a record that so many receive, and so many of them want."""
+        """Count one record with its total and useful receipts."""
         self.sent += 1
         self.received += receipts
         self.in_vain += receipts - useful
 
     def to_json(self) -> dict[str, int]:
-        """Return the sums as operators are told them."""
+        """Return the totals for ``status``."""
         return {
             "unicasts": self.unicasts,
             "records": self.sent,

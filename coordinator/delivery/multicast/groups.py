@@ -1,13 +1,10 @@
-"""Groups of owners: when the tuner is asked to form some, what becomes of them, and which one an event has.
+"""Requests multicast groups from the tuner, installs them and maps events to them.
 
-Groups are formed of the owners whose listeners take records, and again when these have changed much, when a
-new layout follows new subscriptions, when much more is known of events, or when an operator wants another
-number of them. What the tuner makes is offered as the next generation of groups
-(`coordinator.delivery.multicast.membership`), and its cells are looked up only when that has taken over:
-until then events have the groups before.
+Groups consist of owners whose listeners accept multicast. They are rebuilt when those owners change
+substantially, after a new layout, when the event sample has grown, or when the operator changes their number.
+The previous groups stay in use until the new generation is active (see `membership`).
 
-A number that is given to another owner meanwhile makes that owner a member of groups that were not formed for
-it: it gets records in vain, and misses nothing.
+If an owner number is reused meanwhile, its new owner may receive unwanted messages but misses none.
 """
 
 from __future__ import annotations
@@ -43,17 +40,17 @@ OWNERS_MIN = 2
 EVENTS_MIN = 64
 LOOK_S = 0.5
 SETTLE_S, SETTLE_S_MAX = 1.0, 10.0
-"""While listeners come one after the other, groups wait for the last of them, but not for ever."""
+"""Debounce interval, and its upper bound, while listeners keep arriving."""
 CHANGED_SHARE = 0.1
-"""Of the owners: when more have come or gone, groups are formed anew."""
+"""Fraction of owners that must change to trigger regrouping."""
 AGAIN_S, LAYOUT_S = 10.0, 60.0
-"""From one formation to the next: at least, and where only the layout is another."""
+"""Minimum time between regroupings: in general, and when only the layout changed."""
 FAILURE_PAUSE_S, FAILURE_PAUSE_S_MAX = 5.0, 300.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class GroupingInput(NamedTuple):
-    """What groups are formed of.
+    """The state from which groups are built.
 
     Attributes
     ----------
@@ -62,7 +59,7 @@ class GroupingInput(NamedTuple):
     layout : int
         Number of the layout's generation.
     sampled_events : int
-        That the tuner holds.
+        Size of the tuner's sample.
     """
 
     catalogue: CatalogueWriter
@@ -72,7 +69,7 @@ class GroupingInput(NamedTuple):
 
 
 class _Formation(NamedTuple):
-    """A request to the tuner, and what was so when it was made."""
+    """A grouping request and the state when it was sent."""
 
     number: int
     numbers: I4  # of the owners that have subscriptions, in the order of the request
@@ -84,29 +81,29 @@ class _Formation(NamedTuple):
 
 
 class _Map(NamedTuple):
-    """Which group the cells of a grid have: int32[cells]."""
+    """The group of each grid cell: int32[cells]."""
 
     grid: Grid
     of_cell: I4
 
 
 class GroupManager:
-    """Groups for one cluster's listeners.
+    """Maintains a cluster's multicast groups.
 
     Parameters
     ----------
     segment_owner : Owner
-        In whose name the tuner makes segments.
+        Owner of the segments that the tuner creates.
     listeners : Listeners
     membership : Membership
     schema : Schema
     limits : Limits
-        Of events.
+        Limits for decoding events.
 
     Attributes
     ----------
     group_count : int
-        The most groups; 0: none.
+        Maximum number of groups; 0 disables grouping.
     """
 
     def __init__(
@@ -135,7 +132,7 @@ class GroupManager:
 
     @property
     def asked_at_s(self) -> float | None:
-        """When the tuner was asked for groups that it is forming; None: it is not."""
+        """Time of the pending grouping request, or None."""
         return None if self._asked is None else self._asked.at_s
 
     # ---- forming -------------------------------------------------------------------------------
@@ -197,9 +194,9 @@ class GroupManager:
         return now_s - self._seen_at_s >= SETTLE_S or now_s - self._unsettled_since_s >= SETTLE_S_MAX
 
     def formed(self, message: GroupsFormed, now_s: float) -> None:
-        """Take over what the tuner has made; without a segment the groups before stay."""
+        """Load the tuner's result; without a segment, keep the current groups."""
         asked = self._asked
-        is_asked = asked is not None and asked.number == message.number  # else of a tuner that died since
+        is_asked = asked is not None and asked.number == message.number  # False if that tuner has died
         try:
             found = read_group_map(message.segment) if message.segment and is_asked else None
         except PubSubError as error:
@@ -221,12 +218,12 @@ class GroupManager:
             self._ready = GroupGeneration(asked.number, members)
 
     def failed(self, message: GroupsFailed, now_s: float) -> None:
-        """No groups; they will be tried again, later each time."""
+        """Record a failed request and retry with backoff."""
         self._asked = None
         self._fail(message.error, now_s)
 
     def died(self, now_s: float) -> None:
-        """The tuner is gone; its name is known, so a half-written segment does not outlive it."""
+        """Handle the tuner's death by removing any partial segment."""
         if self._asked is not None:
             unlink_segment(str(SegmentName(self._segment_owner, FAMILY, self._asked.number)))
             self._asked = None
@@ -245,14 +242,14 @@ class GroupManager:
     # ---- in use --------------------------------------------------------------------------------
 
     def offer(self, now_s: float) -> list[Invitation]:
-        """Offer what is ready, when nothing else is on offer; return the invitations."""
+        """Offer the new groups unless an offer is pending; return the invitations."""
         if self._ready is None or self._membership.offered is not None:
             return []
         ready, self._ready = self._ready, None
         return self._membership.offer(ready, now_s)
 
     def take_schema(self, schema: Schema) -> None:
-        """Go on with an extended schema."""
+        """Switch to an extended schema."""
         self._schema = schema
 
     def of_events(self, header: Mapping[str, Any], buffers: Sequence[Buffer], events: Sequence[int]) -> I4:
@@ -274,5 +271,5 @@ class GroupManager:
         return group
 
     def status(self) -> dict[str, Any]:
-        """Return what an operator is told."""
+        """Return the grouping status."""
         return {"under_way": self._asked is not None, **self._summary}

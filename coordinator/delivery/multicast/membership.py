@@ -1,15 +1,12 @@
-"""Who takes records of which groups: how connections join, and when a generation of groups takes over.
+"""The join protocol for multicast groups; a pure state machine that returns invitations to send.
 
-A connection that can take records is *invited* to the topics of its owners' groups. It subscribes to these,
-and then to a topic that is nothing but a token; subscriptions come in order, so whoever sees the token knows
-that the others are in force: the connection has *joined*, with the owners that it listened for when it was
-invited. Only then does a record reach it. Until then, and for whatever a record does not tell it, it is told
-by unicast: each notification goes to each listener by exactly one way.
+A connection is *invited* to the topics of its owners' groups. It subscribes to them and then to a token
+topic. Subscriptions arrive in order, so the token proves that the others are active: the connection has
+*joined*, for the owners it had when invited. Anything not covered by a join goes by unicast, so each
+notification takes exactly one path to each listener.
 
-A new generation of groups is *offered*: everybody is invited, and it takes over when all have joined or
-have had their time. The topics of two generations differ, so that one can be joined while the other is used.
-
-Pure: no sockets, no clock. What is to be sent comes back as invitations.
+A new generation of groups is *offered* to all connections and becomes active when all have joined or the
+offer times out. Each generation has its own topics, so one can be joined while another is in use.
 """
 
 from __future__ import annotations
@@ -23,23 +20,23 @@ import numpy as np
 import numpy.typing as npt
 
 EVERYBODY = 0
-"""The group of all who have joined."""
+"""The group of all joined owners."""
 UNICAST = -1
 """No group."""
 JOIN_S_MAX = 2.0
-"""How long a generation waits for those who have not joined it."""
+"""Time limit for joining a new generation."""
 INVITE_AFTER_S = 0.05
-"""A connection that listens for more and more owners is invited when it pauses, not for each of them."""
+"""Debounces invitations while a connection keeps adding owners."""
 
 
 @dataclass(frozen=True)
 class GroupGeneration:
-    """Groups of owners.
+    """One generation of multicast groups.
 
     Attributes
     ----------
     number : int
-        Grows.
+        Increases with each generation.
     members : dict of int to int32[n]
         Numbers of the owners of each group, from 1 on, ascending.
     """
@@ -84,22 +81,21 @@ class _Connection:
 
 
 class Membership:
-    """The connections that can take records.
+    """Join state of all connections that accept multicast.
 
     Parameters
     ----------
     life : bytes
-        What no other life of a coordinator has: a subscriber that connects again tells the tokens that it was
-        given before, by whomever.
+        Unique incarnation id. Reconnecting subscribers resend old tokens, which must not be accepted.
 
     Attributes
     ----------
     current : GroupGeneration
-        By which records are sent.
+        The active generation.
     offered : GroupGeneration or None
-        The one that takes over next.
+        The generation being joined.
     revision : int
-        Grows whenever it may be others whom a record reaches.
+        Incremented whenever the set of recipients may have changed.
     """
 
     def __init__(self, life: bytes = b"") -> None:
@@ -115,14 +111,14 @@ class Membership:
         self._joined_count = np.zeros(64, np.int32)  # listeners that have joined `current`, by number
 
     def listens(self, identity: bytes, number: int, now_s: float) -> None:
-        """A connection that can take records listens for an owner."""
+        """Add an owner to a multicast connection."""
         connection = self._connections.setdefault(identity, _Connection())
         if number not in connection.numbers:
             connection.numbers.add(number)
             self._due.setdefault(identity, now_s + INVITE_AFTER_S)
 
     def leaves(self, identity: bytes, number: int) -> None:
-        """A connection does not listen for an owner any more; one that never did is no error."""
+        """Remove an owner from a connection; idempotent."""
         connection = self._connections.get(identity)
         if connection is None or number not in connection.numbers:
             return
@@ -138,19 +134,19 @@ class Membership:
                 self._passes.pop(one.token, None)
 
     def offer(self, generation: GroupGeneration, now_s: float) -> list[Invitation]:
-        """Begin to move to a generation; only when none is on offer."""
+        """Start switching to a generation; no other offer may be pending."""
         assert self.offered is None and generation.number > self.current.number
         self.offered = generation
         self._offer_ends_s = now_s + JOIN_S_MAX
         return [self._invite(identity, generation) for identity in self._connections]
 
     def invite_again(self, identity: bytes, now_s: float) -> None:
-        """An invitation has not reached a connection: let it be invited once more, later."""
+        """Schedule a retry of an undelivered invitation."""
         if identity in self._connections:
             self._due.setdefault(identity, now_s + INVITE_AFTER_S)
 
     def token_seen(self, token: bytes) -> None:
-        """A connection has subscribed to a token; one that is not valid (any more) says nothing."""
+        """Handle a subscription to a token; invalid and stale tokens are ignored."""
         identity, generation = self._passes.get(token, (b"", 0))
         connection = self._connections.get(identity)
         if connection is None or connection.invited.get(generation, _NO_PASS).token != token:
@@ -163,7 +159,7 @@ class Membership:
             self._count(now.numbers, 1)
 
     def token_lost(self, token: bytes) -> None:
-        """A connection's subscriptions are gone: it is told by unicast until they are there again."""
+        """Fall back to unicast for a connection until it resubscribes."""
         identity, generation = self._passes.get(token, (b"", 0))
         connection = self._connections.get(identity)
         if connection is None or connection.joined.get(generation, _NO_PASS).token != token:
@@ -171,13 +167,13 @@ class Membership:
         lost = connection.joined.pop(generation)
         if generation == self.current.number:
             self._count(lost.numbers, -1)
-        if generation in connection.invited:  # a newer invitation is on its way
+        if generation in connection.invited:  # a newer invitation is in flight
             del self._passes[token]
         else:
             connection.invited[generation] = lost
 
     def tick(self, now_s: float) -> list[Invitation]:
-        """Let time pass: invite who is to be invited; take the offered generation if it is time."""
+        """Return due invitations, and activate the offered generation when ready."""
         invitations: list[Invitation] = []
         for identity in [identity for identity, due_s in self._due.items() if now_s >= due_s]:
             del self._due[identity]
@@ -188,7 +184,7 @@ class Membership:
         return invitations
 
     def has_joined(self, identity: bytes, number: int) -> bool:
-        """Whether a connection gets what records tell an owner now."""
+        """Return whether a connection receives an owner's notifications by multicast."""
         connection = self._connections.get(identity)
         return (
             connection is not None and number in connection.joined.get(self.current.number, _NO_PASS).numbers

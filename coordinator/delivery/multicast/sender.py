@@ -1,7 +1,7 @@
-"""Tells owners by records: which notifications go with one, and who is told by unicast all the same.
+"""Sends notifications by multicast and reports which ones still need unicast.
 
-The parts: who has joined which group (`membership`), by which way an event goes (`distribution`), and what
-carries records (`broadcast`), which is opened when the first connection asks for them.
+`membership` tracks joins, `distribution` chooses the path for each event, and `broadcast` is the transport,
+opened on first use. A multicast message is called a *record*, as on the wire.
 """
 
 from __future__ import annotations
@@ -41,31 +41,31 @@ Bools = npt.NDArray[np.bool_]
 
 
 class GroupLocator(Protocol):
-    """Gives events to groups."""
+    """Maps events to multicast groups."""
 
     def __call__(self, events: Sequence[int]) -> I4:
         """Return the group of each event by its cell, `UNICAST` for those of S_0: int32[e]."""
 
 
 class Multicast:
-    """Records, and who gets them.
+    """Multicast delivery for one cluster.
 
     Parameters
     ----------
     send : callable
         As for `Dispatcher`.
     open_broadcast : callable
-        ``open_broadcast(life)`` returns the way to groups; called once, when needed. None: there is none.
+        ``open_broadcast(life)`` creates the transport on first use. None disables multicast.
 
     Attributes
     ----------
     membership : Membership
     rule : MulticastRule
-        When a record pays.
+        Chooses between multicast and unicast.
     costs_measured : bool
-        Whether its costs are this machine's.
+        Whether the rule's costs were measured on this machine.
     tally : DecisionCounters
-        What it has decided.
+        Totals of its decisions.
     broadcast : Broadcast or None
     """
 
@@ -85,12 +85,12 @@ class Multicast:
         self._least: tuple[tuple[int, MulticastRule], float] = (-1, self.rule), 1.0
 
     def listens(self, identity: bytes, number: int, now_s: float) -> dict[str, Any] | None:
-        """A connection that takes records listens for an owner; return where they are to be had, if at all.
+        """Register a multicast listener; return its connection details, or None if disabled.
 
         Raises
         ------
         SegmentError
-            There is no room for the ring.
+            The ring cannot be allocated.
         """
         if self._open_broadcast is None:
             return None
@@ -102,22 +102,22 @@ class Multicast:
 
     @property
     def sockets(self) -> list[zmq.Socket[bytes]]:
-        """What is to be polled for `hear`."""
+        """Sockets to poll before calling `hear`."""
         return [] if self.broadcast is None else [self.broadcast.socket]
 
     def hear(self) -> None:
-        """Take in who has subscribed to what."""
+        """Process topic subscriptions and unsubscriptions."""
         if self.broadcast is not None:
             for token, is_on in self.broadcast.subscriptions():
                 (self.membership.token_seen if is_on else self.membership.token_lost)(token)
 
     def tick(self, now_s: float) -> None:
-        """Let time pass."""
+        """Send the invitations that are due."""
         if self.broadcast is not None:
             self.invite(self.membership.tick(now_s), now_s)
 
     def invite(self, invitations: list[Invitation], now_s: float) -> None:
-        """Send invitations; who has no room for one is invited again later, and told by unicast till then."""
+        """Send invitations; a full connection is retried later and gets unicast meanwhile."""
         for one in invitations:
             try:
                 if not self._send(one.identity, invite_frames(one.generation, one.groups, one.token)):
@@ -127,7 +127,7 @@ class Multicast:
 
     @property
     def members(self) -> Members:
-        """Whom a record of each group reaches now."""
+        """Current members of each group."""
         membership = self.membership
         if self._members_revision != membership.revision:
             groups = (EVERYBODY, *membership.current.members)
@@ -136,7 +136,7 @@ class Multicast:
         return self._members
 
     def _least_interested(self) -> float:
-        """Return how many have to be interested in an event before its cell is worth a look."""
+        """Return the fewest interested owners that justify looking up an event's cell."""
         key = self.membership.revision, self.rule
         if self._least[0] != key:
             self._least = key, least_interested(self.members, self.rule)
@@ -151,14 +151,14 @@ class Multicast:
         locate: GroupLocator | None,
         counters: DeliveryCounters,
     ) -> Bools:
-        """Send what goes by records; return which notifications those are: bool[k].
+        """Multicast where worthwhile; return a mask of the notifications sent, bool[k].
 
         Parameters
         ----------
         told : NotificationBatch
         catalogue : CatalogueReader
         fields : dict
-            Of the head of each record: ``publisher``, ``batch_id``.
+            Header fields of each record: ``publisher`` and ``batch_id``.
         event_json : dict of int to bytes
             By event.
         locate : GroupLocator or None
@@ -177,7 +177,7 @@ class Multicast:
             self.tally.unicasts += len(told.event)
             return gone
         groups = np.full(len(events), UNICAST, np.int32)
-        if locate is not None:  # what concerns everybody goes to everybody, wherever it lies
+        if locate is not None:  # an event wanted by all owners needs no cell lookup
             joined = told.counts(self.members.holds(EVERYBODY, told.number))
             worthy = worthy[joined[worthy] < self.members.size[EVERYBODY]]
             groups[worthy] = locate(events[worthy].tolist()) if len(worthy) else UNICAST
@@ -202,7 +202,7 @@ class Multicast:
         return gone
 
     def status(self) -> dict[str, Any]:
-        """Return what operators are told."""
+        """Return the multicast status."""
         broadcast = self.broadcast
         return {
             "generation": self.membership.current.number,
@@ -213,21 +213,21 @@ class Multicast:
         }
 
     def flush(self) -> None:
-        """Wake whoever was sent something."""
+        """Wake the readers that have new records."""
         if self.broadcast is not None:
             self.broadcast.wake()
 
     def close(self) -> None:
-        """Close the way to groups."""
+        """Close the transport."""
         if self.broadcast is not None:
             self.broadcast.close()
 
 
 def record_columns(told: NotificationBatch, entries: I8, catalogue: CatalogueReader) -> Columns:
-    """Return what a record tells: some entries of one event, ascending."""
+    """Return the record columns for ascending entries of one event."""
     chosen: I8 | slice
     match: I8 | slice
-    if len(entries) and entries[-1] - entries[0] == len(entries) - 1:  # all of an event's, as a rule
+    if len(entries) and entries[-1] - entries[0] == len(entries) - 1:  # contiguous: the usual case
         first, last = int(entries[0]), int(entries[-1]) + 1
         chosen, match = slice(first, last), slice(int(told.offsets[first]), int(told.offsets[last]))
         offsets = told.offsets[first : last + 1] - told.offsets[first]
