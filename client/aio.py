@@ -77,7 +77,7 @@ class AsyncSession(Session):
         elif loop is not self._loop:
             raise CallerError(
                 "an asynchronous client belongs to the event loop of its first call",
-                remedy="Make one inside each `asyncio.run`.",
+                remedy="Create a client inside each `asyncio.run`.",
             )
         return loop
 
@@ -131,7 +131,7 @@ class AsyncSession(Session):
                 try:
                     callback()
                 except Exception as error:
-                    context = {"message": "a function that was told of an answer", "exception": error}
+                    context = {"message": "exception in an on_answer callback", "exception": error}
                     asyncio.get_running_loop().call_exception_handler(context)
 
     def _do(self, instructions: Instructions) -> None:

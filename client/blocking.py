@@ -27,7 +27,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     coroutine.close()
-    raise RuntimeError("a call of the blocking client waits for an event loop")
+    raise RuntimeError("a blocking client call tried to wait on an event loop")
 
 
 def each(items: AsyncGenerator[T, None]) -> Iterator[T]:

@@ -134,7 +134,7 @@ def _listed(ids: Iterable[str]) -> list[str]:
         raise CallerError(
             "a list of ids is needed, not one id",
             seen=ids,
-            limit="an iterable of texts",
+            limit="an iterable of strings",
             remedy="Put it in a list.",
         )
     return list(ids)
@@ -163,7 +163,7 @@ class CatalogueCalls:
         limits = (await self._session.hello()).get("limits")
         value = limits.get(name) if isinstance(limits, dict) else None
         if not isinstance(value, int):
-            raise ProtocolError(f"the cluster's greeting lacks the limit `{name}`", seen=limits)
+            raise ProtocolError(f"the cluster's `hello` reply lacks the limit `{name}`", seen=limits)
         return value
 
     async def batch_limits(self) -> tuple[int, int]:

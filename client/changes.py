@@ -138,7 +138,7 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     try:
         data = orjson.dumps(body)
     except orjson.JSONEncodeError as error:
-        raise ProtocolError("an item has a field that JSON cannot carry", seen=str(error)) from None
+        raise ProtocolError("an item has a field that cannot be encoded as JSON", seen=str(error)) from None
     if b"null" in data and body.get("metadata") is not None:
         # Imported here: most clients never come here.
         from pubsub_cluster.language.subscription import check_finite
@@ -146,7 +146,7 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
         check_finite(body["metadata"])
     if len(data) > size_bytes_max:
         raise LimitError(
-            "a subscription is larger than a request may be",
+            "a subscription exceeds the request size limit",
             seen=len(data),
             limit=size_bytes_max,
             remedy="Split it into several subscriptions.",
@@ -227,8 +227,8 @@ def _retained(told: dict[str, Any]) -> Retained:
 def with_restart_remedy(error: CallerError) -> CallerError:
     """Return the error of a change that was sent again after a restart, saying so."""
     error.remedy = (
-        "The cluster was restarted while this change was on its way and the change was sent again: "
-        "it may have been carried out before the restart."
+        "The cluster was restarted while this change was in flight, and the client resent it. It may have "
+        "been applied before the restart."
     )
     return error
 
@@ -242,5 +242,5 @@ def _result(result: Any) -> dict[str, Any] | PubSubError:
     return (
         error_from_dict(body)
         if isinstance(body, dict)
-        else ProtocolError("a result without an error", seen=result)
+        else ProtocolError("a failed result has no `error` field", seen=result)
     )

@@ -179,7 +179,7 @@ class BaseDurableListener(BaseListener):
         }
         self._error = ClusterError(
             conditions.get(why, why),
-            remedy="One connection at a time has a durable receiver's notifications: the one that came last.",
+            remedy="A durable receiver delivers only to the connection that registered last.",
         )
 
     async def _next(self) -> Notification | None:

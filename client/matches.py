@@ -164,7 +164,7 @@ def split_reply(message: Message, answer: Answer, event_counts: Sequence[int]) -
     whole = matches_from_reply(message, answer, False, {})
     if whole.event_count != sum(event_counts) or whole.offsets is None or whole.counts is None:
         raise ProtocolError(
-            "the reply is about another number of events", seen=whole.event_count, limit=sum(event_counts)
+            "the reply has the wrong number of events", seen=whole.event_count, limit=sum(event_counts)
         )
     refused = {int(event): body for event, body in message.header.get("refused", {}).items()}
     found = []
@@ -205,7 +205,7 @@ def _array(buffers: list[Buffer], buffer_idx: int, dtype: np.dtype[Any], count: 
     size_bytes = len(buffers[buffer_idx])  # of bytes
     if size_bytes != count * dtype.itemsize:
         raise ProtocolError(
-            f"the reply's buffer {buffer_idx} has another size than its header says",
+            f"the size of reply buffer {buffer_idx} does not match the header",
             seen=size_bytes,
             limit=count * dtype.itemsize,
         )

@@ -92,9 +92,7 @@ def notifications_from_push(header: dict[str, Any]) -> list[Notification]:
             for entry in header["events"]
         ]
     except (KeyError, TypeError) as error:
-        raise ProtocolError(
-            "a notification lacks a field or has one of another kind", seen=repr(error)
-        ) from None
+        raise ProtocolError("a notification has a missing or invalid field", seen=repr(error)) from None
 
 
 def head_of(record: Record) -> dict[str, Any]:
@@ -108,7 +106,7 @@ def head_of(record: Record) -> dict[str, Any]:
     head = record.head()
     missing = {"publisher", "batch_id", "event_index", "event"} - head.keys()
     if missing:
-        raise ProtocolError("the head of a record lacks a field", seen=sorted(missing))
+        raise ProtocolError("a multicast record header lacks a field", seen=sorted(missing))
     return {**head, "event": plain_event(head["event"])}
 
 

@@ -62,7 +62,7 @@ class Session:
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto") -> None:
         if way not in DELIVERY_MODES:
-            raise CallerError("there is no such way for notifications", seen=way, limit=list(DELIVERY_MODES))
+            raise CallerError("unknown value for `notified_by`", seen=way, limit=list(DELIVERY_MODES))
         self._way = way
         self.endpoint = endpoint
         self.timeout_s = timeout_s
@@ -381,4 +381,4 @@ class Session:
 
 
 def _closed() -> PubSubError:
-    return PubSubError("the client is closed", remedy="Make a new one.")
+    return PubSubError("the client is closed", remedy="Create a new client.")

@@ -126,13 +126,13 @@ class EventReader:
         size_bytes = utf8_size_bytes(text)
         if size_bytes < 0:
             raise EventError(
-                f"attribute {name!r} has a text that is not valid Unicode",
+                f"attribute {name!r} has a string that is not valid Unicode",
                 limit="no lone surrogates",
                 attribute=name,
             )
         if size_bytes > self.limits.string_size_bytes_max:
             raise EventError(
-                f"attribute {name!r} has a text that is too long, in UTF-8 bytes",
+                f"attribute {name!r} has a string that is too long, in UTF-8 bytes",
                 seen=size_bytes,
                 limit=self.limits.string_size_bytes_max,
                 attribute=name,
@@ -149,7 +149,7 @@ class EventReader:
                 raise EventError(f"attribute {name!r} is NaN", remedy="Leave it out.", attribute=name)
         elif kind is not bool and kind is not int:
             raise EventError(
-                f"attribute {name!r} has a value of a type that JSON does not have",
+                f"attribute {name!r} has a value of an unsupported type",
                 seen=kind.__name__,
                 limit="null, booleans, numbers, strings, lists and objects",
                 remedy=_remedy_of(value),
@@ -304,5 +304,8 @@ def _remedy_of(value: Any) -> str | None:
         return "Declare the attribute as `timestamp`, or send RFC 3339 text or integer microseconds."
     # By their names, because who reads events of JSON needs no NumPy for it.
     if isinstance(value, date | time | timedelta) or type(value).__name__ in ("datetime64", "timedelta64"):
-        return "Send instants as RFC 3339 text with an offset or as whole microseconds, durations as numbers."
+        return (
+            "Send timestamps as RFC 3339 text with an offset or as integer microseconds, and durations as "
+            "numbers."
+        )
     return None

@@ -104,15 +104,15 @@ def encode_metadata(value: Any, limits: Limits) -> bytes | None:
     if value is None:
         return None
     if not isinstance(value, dict):
-        raise ExpressionError("metadata is a JSON object", seen=type(value).__name__)
+        raise ExpressionError("metadata must be a JSON object", seen=type(value).__name__)
     try:
         data = orjson.dumps(value)
     except TypeError as error:
         raise ExpressionError(
-            "metadata cannot be told again as JSON",
+            "metadata cannot be encoded as JSON",
             seen=str(error),
-            limit="integers of 64 bits, some 250 levels of lists and objects",
-            remedy="Write large numbers as texts.",
+            limit="64-bit integers and about 250 levels of nesting",
+            remedy="Write large numbers as strings.",
         ) from None
     if b"null" in data:
         check_finite(value)
@@ -120,8 +120,8 @@ def encode_metadata(value: Any, limits: Limits) -> bytes | None:
         "metadata_size_bytes_max",
         len(data),
         limits.metadata_size_bytes_max,
-        "UTF-8 bytes of a subscription's metadata",
-        "Keep long texts elsewhere, under the subscription's id.",
+        "UTF-8 bytes in a subscription's metadata",
+        "Store large values elsewhere, keyed by the subscription's id.",
     )
     return data
 
@@ -137,8 +137,8 @@ def check_finite(metadata: Any) -> None:
             pending.extend(value)
         elif isinstance(value, float) and not math.isfinite(value):
             raise ExpressionError(
-                "metadata has a number that JSON does not have",
+                "metadata contains NaN or an infinity",
                 seen=repr(value),
                 limit="finite numbers",
-                remedy="Leave it out, or write it as a text.",
+                remedy="Remove it, or write it as a string.",
             )

@@ -64,7 +64,7 @@ def parse_timestamp(name: str, text: str | None) -> int | None:
     instant_us = timestamp_us(text)
     if instant_us is None:
         raise WindowError(
-            f"{name} is not an instant",
+            f"{name} is not a timestamp",
             seen=text,
             limit="RFC 3339 text with an offset, or microseconds since the epoch",
             remedy="Write it like 2026-01-31T12:00:00Z.",

@@ -179,7 +179,13 @@ def check_name(
         Longer than `limits.name_size_bytes_max`.
     """
     if not isinstance(name, str):
-        raise error(f"the {what} is not text", seen=repr(name), limit="a non-empty string")
+        is_number = type(name) in (int, float)
+        raise error(
+            f"the {what} is not a string",
+            seen=name if is_number else repr(name),
+            limit="a non-empty string",
+            remedy=f'{name} is a number; quote it: "{name}".' if is_number else None,
+        )
     if not name:
         raise error(f"the {what} is empty", limit="a non-empty string", remedy="Give it a name.")
     size_bytes = utf8_size_bytes(name)

@@ -199,9 +199,9 @@ def as_json(value: Any) -> bytes:
         return orjson.dumps(value)
     except orjson.JSONEncodeError as error:
         raise ProtocolError(
-            "a request has a field that JSON cannot carry",
+            "a request has a field that cannot be encoded as JSON",
             seen=str(error),
-            limit="texts of whole characters, integers of 64 bits, lists, objects",
+            limit="valid Unicode strings, 64-bit integers, lists, objects",
         ) from None
 
 
@@ -237,7 +237,7 @@ def parse_message(frames: Sequence[Buffer]) -> Message:
     """
     if not 2 <= len(frames) <= FRAME_COUNT_MAX:
         raise ProtocolError(
-            "a message of our protocol has a magic frame, a header frame and its buffers",
+            "a message must have a magic frame, a header frame and optional buffers",
             seen=len(frames),
             limit=f"2 to {FRAME_COUNT_MAX} frames",
         )
@@ -258,10 +258,10 @@ def parse_message(frames: Sequence[Buffer]) -> Message:
         raise ProtocolError("the header is not a JSON object", seen=type(header).__name__)
     request = header.get("request", "")
     if not isinstance(request, str):
-        raise ProtocolError("the field `request` is not a text", seen=request)
+        raise ProtocolError("the field `request` is not a string", seen=request)
     op = header.get("op")
     if not isinstance(op, str):
-        raise ProtocolError("the field `op` is missing or not a text", seen=op, request=request)
+        raise ProtocolError("the field `op` is missing or not a string", seen=op, request=request)
     return Message(op, request, header, list(frames[2:]))
 
 
@@ -337,7 +337,7 @@ def unpacked(frames: Sequence[Buffer], sizes: Any) -> list[Buffer]:
     if not isinstance(sizes, list) or len(sizes) > FRAME_COUNT_MAX:
         raise ProtocolError("`sizes` is not a list of sizes", seen=type(sizes).__name__)
     if len(frames) != 1:
-        raise ProtocolError("buffers with `sizes` stand in one frame", seen=len(frames), limit=1)
+        raise ProtocolError("buffers described by `sizes` must be in one frame", seen=len(frames), limit=1)
     view, at = memoryview(frames[0]), 0
     found: list[Buffer] = []
     for size_bytes in sizes:
@@ -359,7 +359,7 @@ def check_request(message: Message) -> Op:
         No request id, an unknown op (the remedy lists the known ones), a missing or an unknown field.
     """
     if not message.request:
-        raise ProtocolError("the field `request` is missing", remedy="Give each request a text of its own.")
+        raise ProtocolError("the field `request` is missing", remedy="Give each request a unique id.")
     if len(message.request) > REQUEST_ID_SIZE_MAX:
         raise ProtocolError(
             "the field `request` is too long", seen=len(message.request), limit=REQUEST_ID_SIZE_MAX
@@ -367,7 +367,7 @@ def check_request(message: Message) -> Op:
     op = _OPS.get(message.op)
     if op is None:
         raise ProtocolError(
-            "no such op", seen=message.op, remedy=f"Known are {', '.join(Op)}.", request=message.request
+            "no such op", seen=message.op, remedy=f"Valid ops: {', '.join(Op)}.", request=message.request
         )
     fields = REQUEST_FIELDS[op]
     # The common case first: a client's requests are alike.

@@ -137,7 +137,7 @@ class Record:
             if starts[-1] + head_bytes != len(data):
                 raise ValueError(f"{len(data)} bytes instead of {starts[-1] + head_bytes}")
         except (struct.error, ValueError) as error:
-            raise ProtocolError("this is no record", seen=str(error)) from None
+            raise ProtocolError("malformed multicast record", seen=str(error)) from None
         self._data = data
         self._starts = starts
         self._handle_count = handles
@@ -147,7 +147,7 @@ class Record:
         """Return who published what: ``publisher``, ``batch_id``, ``event_index``, ``event``."""
         head = msgspec.json.decode(memoryview(self._data)[self._starts[6] :])  # orjson rounds wide integers
         if not isinstance(head, dict):
-            raise ProtocolError("the head of a record is no object", seen=str(head)[:40])
+            raise ProtocolError("a multicast record header is not an object", seen=str(head)[:40])
         return head
 
     def entries(self, numbers: npt.NDArray[np.int32]) -> Entries:

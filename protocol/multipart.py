@@ -72,14 +72,14 @@ def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
         return None
     if len(header.sizes) != len(header.requests) or len(header.requests) > REQUESTS_MAX:
         raise ProtocolError(
-            "a message of several requests has too many, or not the sizes of each",
+            "a multipart message has too many requests, or not one `sizes` entry per request",
             seen=[len(header.requests), len(header.sizes)],
             limit=REQUESTS_MAX,
         )
     buffer_count = sum(map(len, header.sizes))
     if buffer_count > FRAME_COUNT_MAX:  # a few bytes of text each, and a hundred times as many as views
         raise ProtocolError(
-            "requests have too many buffers together", seen=buffer_count, limit=FRAME_COUNT_MAX
+            "a multipart message has too many buffers", seen=buffer_count, limit=FRAME_COUNT_MAX
         )
     buffers = _buffers_of(frames[2:], header.sizes)
     return [[MAGIC, bytes(request), *mine] for request, mine in zip(header.requests, buffers, strict=True)]
@@ -95,7 +95,7 @@ def parse_replies(message: Message) -> Iterator[Message]:
     """
     replies, sizes = message.header.get("replies"), message.header.get("sizes")
     if not isinstance(replies, list) or not isinstance(sizes, list) or len(replies) != len(sizes):
-        raise ProtocolError("a message of several answers lacks them or their sizes")
+        raise ProtocolError("a multipart reply needs `replies` and `sizes` lists of equal length")
     for header, buffers in zip(replies, _buffers_of(message.buffers, map(_sizes, sizes)), strict=True):
         yield _answer(header, buffers)
 
@@ -103,7 +103,9 @@ def parse_replies(message: Message) -> Iterator[Message]:
 def _buffers_of(frames: Sequence[Buffer], sizes: Iterable[list[int]]) -> Iterator[list[Buffer]]:
     """Yield the buffers of each message that shares a frame with others."""
     if len(frames) != 1:
-        raise ProtocolError("messages that travel together have one frame", seen=len(frames), limit=1)
+        raise ProtocolError(
+            "a multipart message must have its buffers in one frame", seen=len(frames), limit=1
+        )
     view, at = memoryview(frames[0]), 0
     for buffer_sizes in sizes:
         buffers: list[Buffer] = []
@@ -121,7 +123,7 @@ def _buffers_of(frames: Sequence[Buffer], sizes: Iterable[list[int]]) -> Iterato
 
 def _sizes(sizes: Any) -> list[int]:
     if not isinstance(sizes, list) or any(type(size_bytes) is not int for size_bytes in sizes):
-        raise ProtocolError("the sizes of an answer are not a list of sizes", seen=sizes)
+        raise ProtocolError("the buffer sizes of a reply are not a list of integers", seen=sizes)
     return sizes
 
 
@@ -130,4 +132,4 @@ def _answer(header: Any, buffers: list[Buffer]) -> Message:
         op, request = header.get("op"), header.get("request")
         if op in (REPLY, ERROR) and isinstance(request, str):
             return Message(op, request, header, buffers)
-    raise ProtocolError("what came with other answers is no answer", seen=header)
+    raise ProtocolError("a multipart reply contains an invalid reply header", seen=header)

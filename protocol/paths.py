@@ -61,7 +61,7 @@ def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
         found = os.lstat(directory)
     except OSError as error:
         raise StartError(
-            f"the directory {directory} cannot be made or read",
+            f"the directory {directory} cannot be created or read",
             seen=error.strerror,
             remedy="Choose another directory with --data, or give yourself write permission on its parent.",
             path=str(directory),
@@ -123,7 +123,7 @@ def records_endpoint(endpoint: str) -> str:
     if scheme == "tcp" and host and port.isdecimal() and int(port) < PORT_MAX:
         return f"tcp://{host}:{int(port) + 1}"
     raise CallerError(
-        "records have no place beside this endpoint",
+        "cannot derive a multicast endpoint from this endpoint",
         seen=endpoint,
         limit=f"ipc://path/to/client.sock, or tcp://host:port with a port below {PORT_MAX}",
     )
@@ -132,7 +132,7 @@ def records_endpoint(endpoint: str) -> str:
 def _check_private(directory: Path, found: os.stat_result) -> None:
     where = f"the directory {directory}"
     if not stat.S_ISDIR(found.st_mode):
-        kind = "a symbolic link" if stat.S_ISLNK(found.st_mode) else "no directory"
+        kind = "a symbolic link" if stat.S_ISLNK(found.st_mode) else "not a directory"
         raise StartError(
             f"{where} is {kind}",
             remedy="Give the path of a real directory, or of one that does not exist yet.",

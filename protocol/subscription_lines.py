@@ -98,5 +98,5 @@ def _json(line: bytes) -> Any:
         raise ExpressionError(
             f"the line is not JSON: {error}",
             seen=line[:80].decode(errors="replace"),
-            remedy="A line is one JSON document or one expression in text form.",
+            remedy="Each line must be one JSON document or one expression in text form.",
         ) from None

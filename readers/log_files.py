@@ -139,13 +139,13 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
         raise EventError(
             f"the line is not JSON: {error}",
             seen=line[:80].decode(errors="replace"),
-            remedy="A file has one JSON object per line.",
+            remedy="Write one JSON object per line.",
         ) from None
     if type(found) is not dict:
         raise EventError(
-            "the line is JSON but no object",
+            "the line is not a JSON object",
             seen=type(found).__name__,
-            remedy="A file has one JSON object per line; cut an array into lines: jq -c '.[]'",
+            remedy="Write one JSON object per line. To split an array: jq -c '.[]'",
         )
     return found
 
@@ -165,7 +165,9 @@ def unpacked(file: Any, head: bytes) -> Any:
 def unreadable(error: Exception) -> EventError:
     """Return what is told of a file whose reading ended with one of `UNREADABLE`."""
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return EventError(f"the file cannot be read: {reason}", remedy="Lines before it count.")
+    return EventError(
+        f"the file cannot be read: {reason}", remedy="Lines read before the error were processed."
+    )
 
 
 def _file_blocks(path: Path, on_bad: OnBad) -> Iterator[Block]:
@@ -266,7 +268,9 @@ class _Pipe:
 
 
 def _too_long(name: str, line: int) -> BadLine:
-    error = EventError("the line is too long, in bytes", limit=LINE_SIZE_BYTES_MAX, remedy="Cut the event.")
+    error = EventError(
+        "the line is too long, in bytes", limit=LINE_SIZE_BYTES_MAX, remedy="Make the event smaller."
+    )
     return BadLine(name, line, error)
 
 

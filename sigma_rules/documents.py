@@ -49,7 +49,7 @@ def read_documents(paths: Iterable[Path | str]) -> Iterator[Document]:
         elif zipfile.is_zipfile(path):
             yield from _archive(path)
         elif path.suffix.lower() == ".zip" and path.exists():
-            yield Document(str(path), None, "it is no zip archive, or only the beginning of one")
+            yield Document(str(path), None, "it is not a zip archive, or it is truncated")
         else:
             yield from _file(path)
 
@@ -75,7 +75,7 @@ def _archive(path: Path) -> Iterator[Document]:
             try:
                 data = archive.read(member)  # no more than its `file_size`, whatever it is unpacked to
             except UNREADABLE as error:
-                yield Document(where, None, f"the archive cannot give it: {error}")
+                yield Document(where, None, f"it cannot be extracted from the archive: {error}")
                 continue
             yield from _documents(where, data)
 

@@ -91,7 +91,7 @@ def value_texts(value: Any) -> list[str | float]:
     if kind is float and value == value:
         return [value, str(value)]
     raise EventError(
-        "a value is none that JSON has", seen=repr(value), limit="null, texts, numbers, booleans"
+        "a value is not a valid JSON scalar", seen=repr(value), limit="null, strings, numbers, booleans"
     )
 
 
@@ -116,7 +116,7 @@ def _flatten(values: _Values, name: str, value: Any) -> None:
 
 def _joined(path: tuple[Any, ...]) -> str:
     if not all(isinstance(name, str) for name in path):
-        raise EventError("a name in the event is no text", seen=repr(path))
+        raise EventError("a key in the event is not a string", seen=repr(path))
     return ".".join(path)
 
 

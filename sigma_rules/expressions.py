@@ -102,7 +102,7 @@ def _check_keywords(detection: SigmaDetection) -> None:
             for modifier in item.modifiers:
                 if issubclass(modifier, SigmaStartswithModifier | SigmaEndswithModifier):
                     raise ExpressionError(
-                        "a keyword, which has no field, is searched for anywhere and has no start or end"
+                        "a keyword has no field, so it cannot use `startswith` or `endswith`"
                     )
 
 
@@ -117,7 +117,7 @@ def _node(item: Any) -> Expression:
         return _value_test(item.field, item.value)
     if isinstance(item, ConditionValueExpression):
         return _value_test(None, item.value)
-    raise ExpressionError("a part of the condition says nothing", seen=type(item).__name__)
+    raise ExpressionError("a part of the condition is empty or unsupported", seen=type(item).__name__)
 
 
 def _joined(connective: type[And] | type[Or], children: list[Expression]) -> Expression:
@@ -181,20 +181,18 @@ def _value_test(field: str | None, value: Any) -> Expression:
         number = _number(value)
         return _text_test(None, [str(number)], True) if field is None else number_atom(field, [number])
     if field is None:
-        raise ExpressionError("a keyword has no field that it could be about", seen=type(value).__name__)
+        raise ExpressionError("this value needs a field and cannot be a keyword", seen=type(value).__name__)
     if isinstance(value, SigmaNull):
         return Atom(field, Operator.NOT_EXISTS)
     if isinstance(value, SigmaExists):
         return Atom(field, Operator.EXISTS if value else Operator.NOT_EXISTS)
     if isinstance(value, SigmaFieldReference):
         if value.starts_with or value.ends_with:
-            raise ExpressionError(
-                "two fields can be compared as a whole only", seen=f"{field}, {value.field}"
-            )
+            raise ExpressionError("`fieldref` can only compare whole values", seen=f"{field}, {value.field}")
         return Atom(field, Operator.EQ, ignore_case=True, other=value.field)
     if isinstance(value, SigmaCompareExpression):
         return _comparison(field, value)
-    raise ExpressionError("a modifier has no counterpart", seen=type(value).__name__)
+    raise ExpressionError("unsupported modifier", seen=type(value).__name__)
 
 
 def _text_test(field: str | None, parts: list[Any], ignore_case: bool) -> Atom:
@@ -255,9 +253,11 @@ def _regex_test(field: str | None, value: SigmaRegularExpression) -> Atom:
 def _comparison(field: str, value: SigmaCompareExpression) -> Expression:
     operator = _COMPARISONS.get(value.op.name)
     if operator is None or not isinstance(value.number, SigmaNumber):
-        raise ExpressionError("a comparison has no counterpart", seen=value.op.name)
+        raise ExpressionError("unsupported comparison", seen=value.op.name)
     if isinstance(value.number, SigmaTimestampPart):
-        raise ExpressionError("parts of a time have no counterpart", seen=value.number.timestamp_part.name)
+        raise ExpressionError(
+            "timestamp part modifiers are not supported", seen=value.number.timestamp_part.name
+        )
     number = _number(value.number)
     return Or(
         (Atom(field, operator, number), Atom(field, Operator.MATCHES, decimal_pattern(operator, number)))
@@ -268,9 +268,9 @@ def _number(value: SigmaNumber) -> int | float:
     number = value.number
     if isinstance(number, float) and (number.is_integer() or not math.isfinite(number)):
         raise ExpressionError(
-            "the parser does not keep an integer of this size",
+            "the integer is too large for the Sigma parser to keep exactly",
             seen=number,
             limit=2**53,
-            remedy="Write it as a text, in quotes.",
+            remedy="Write it as a quoted string.",
         )
     return number

@@ -172,7 +172,7 @@ def _entries(body: dict[str, Any], kind: str, where: str) -> list[dict[str, Any]
             or required - entry.keys()
             or not all(isinstance(value, str) and value for value in names.values())
         ):
-            raise ExpressionError(f"{where}: a bad [[{kind}]]", seen=entry, limit=sorted(_KEYS[kind]))
+            raise ExpressionError(f"{where}: invalid [[{kind}]] entry", seen=entry, limit=sorted(_KEYS[kind]))
     return entries
 
 
@@ -184,7 +184,7 @@ def _where(entry: dict[str, Any], where: str) -> Where:
     )
     if not is_good:
         raise ExpressionError(
-            f"{where}: `where` is not a table of lists of texts and numbers",
+            f"{where}: `where` is not a table of lists of strings and numbers",
             seen=entry,
             remedy='Write it as { Channel = ["Security"], EventID = [4688] }.',
         )

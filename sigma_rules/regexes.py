@@ -140,7 +140,7 @@ class _Translator:
         elif after in ("", ")", "|"):
             self.take(1, r"(?:\n?\z)")
         else:
-            raise self.refused("`$` with something behind it")
+            raise self.refused("`$` before the end of the pattern")
 
     def group(self) -> None:
         flags = _FLAGS.match(self.pattern, self.at)
@@ -156,4 +156,4 @@ class _Translator:
             self.take(len(flags[0]), flags[0])
 
     def refused(self, what: str) -> ExpressionError:
-        return ExpressionError(f"a regular expression has {what}", seen=self.pattern)
+        return ExpressionError(f"unsupported in a regular expression: {what}", seen=self.pattern)

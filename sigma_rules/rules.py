@@ -157,7 +157,7 @@ class _RuleLoader:
 
         body = document.body
         if not isinstance(body, dict):
-            self.refuse(document, document.problem or "the document is not a map, so it is no rule")
+            self.refuse(document, document.problem or "the document is not a rule: expected a YAML mapping")
             return
         try:
             self.take_rule(document, body)
@@ -192,7 +192,7 @@ class _RuleLoader:
             raise ExpressionError("another rule has this id", seen=rule_id, remedy=f"It is in {other}.")
         self.where_of_id[rule_id] = document.where
         if is_meant is None:
-            reason = f"no mapping names its log source: {source}"
+            reason = f"no mapping for its log source: {source}"
             self.not_applicable.append(Unloaded(document.where, rule_id, parsed.title, source, reason))
             return
         self.rules.append(
@@ -234,9 +234,9 @@ class _RuleLoader:
 
 
 _NO_RULES = {
-    "correlation": "it relates several events, and a subscription sees one event at a time",
-    "filter": "it is a filter for other rules, which are read without it",
-    "action": "it is a part of a rule collection in the old form",
+    "correlation": "correlation rules are not supported: a subscription sees one event at a time",
+    "filter": "filters are not supported: the rules it refers to are loaded unfiltered",
+    "action": "legacy rule collections are not supported",
 }
 
 

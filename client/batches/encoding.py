@@ -74,7 +74,7 @@ def publication_of(
     """
     if with_ids and answer is not Answer.HANDLES:
         raise CallerError(
-            "ids come with handles only", seen=answer.value, remedy='Publish with answer="handles".'
+            "ids=True requires handles", seen=answer.value, remedy='Publish with answer="handles".'
         )
     header = {"batch": None, "answer": answer.value, "ids": with_ids, **fields}
     if type(batch) is dict and len(batch) > 2:
@@ -132,7 +132,7 @@ def answer_of(name: str) -> Answer:
     """Return the answer of a name; raises `CallerError` where there is none."""
     answer = _ANSWERS.get(name)
     if answer is None:
-        raise CallerError("there is no such answer", seen=name, limit=list(_ANSWERS))
+        raise CallerError("unknown value for `answer`", seen=name, limit=list(_ANSWERS))
     return answer
 
 
@@ -189,7 +189,8 @@ def payload_of(batch: Any) -> Payload:
     if isinstance(batch, Sequence):
         return batches.payload_from_dicts(batch)
     raise EventError(
-        "this is no batch of events",
+        "unsupported batch type",
         seen=type(batch).__name__,
-        remedy="Give a list of dicts, a dict of columns, or bytes of JSON.",
+        remedy="Pass a list of dicts, a dict of columns, JSON, a pandas DataFrame or an Arrow table (for "
+        "polars, use `.to_arrow()`).",
     )

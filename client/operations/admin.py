@@ -82,7 +82,7 @@ class AdminCalls:
             It cannot be kept; nothing is changed.
         """
         if isinstance(value, float) and not math.isfinite(value):  # JSON would say null, which is the default
-            raise ProtocolError(f"`{name}` is not a finite number", seen=value, remedy="Give a finite one.")
+            raise ProtocolError(f"`{name}` is not a finite number", seen=value, remedy="Use a finite number.")
         wanted = {"action": "set", "name": name, "value": value}
         return dict((await self._session.ask(Op.TUNE, wanted)).header["settings"])
 
@@ -181,7 +181,8 @@ class AdminCalls:
                 raise ReplyTimeoutError(
                     f"the {op.value} is not done yet",
                     limit=f"{timeout_s} s",
-                    remedy="It goes on; `pubsub-cluster status` tells when the keeper is at it.",
+                    remedy="It is still running; `pubsub-cluster status` shows what the maintenance process "
+                    "is doing.",
                 )
             await self._session.pause(_POLL_INTERVAL_S)
 
@@ -231,7 +232,7 @@ class AdminCalls:
             goal = now["resizing"] or now
             if wait and wanted != {name: goal[name] for name in wanted}:
                 raise ClusterError(
-                    "another resize has taken the place of this one",
+                    "another resize superseded this one",
                     seen=f"{goal['shards']} x {goal['replicas']} (shards x replicas)",
                     limit=f"{wanted['shards']} x {wanted['replicas']}",
                     remedy="Resize again, if the other size is not what you want.",
@@ -242,10 +243,10 @@ class AdminCalls:
                 on_look(now)
             if time.monotonic() > deadline_s:
                 raise ReplyTimeoutError(
-                    "the workers of the new size are not ready yet",
+                    "the new workers are not ready yet",
                     seen=f"{sum(bool(w['ready']) for w in now['workers'])} of {len(now['workers'])} workers",
                     limit=f"{timeout_s:g} s",
-                    remedy="The resize goes on; `status` tells when it is over.",
+                    remedy="The resize continues; `status` shows when it has finished.",
                 )
             await self._session.pause(_POLL_INTERVAL_S)
 
@@ -256,10 +257,10 @@ class AdminCalls:
 
 def _job_lost_error(op: Op) -> ClusterError:
     return ClusterError(
-        f"the cluster was restarted during the {op.value}: it may have been carried out or not",
-        remedy="`list` and `status` tell what subscriptions there are; to restore once more does no harm."
+        f"the cluster was restarted during the {op.value}, which may or may not have completed",
+        remedy="Check the subscriptions with `list` or `status`. It is safe to restore again."
         if op is Op.RESTORE
-        else "Ask again.",
+        else "Try again.",
     )
 
 

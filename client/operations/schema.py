@@ -116,9 +116,9 @@ def event_type_of(
     """
     if alone := sorted(set(multiple) - {*mandatory, *optional}):
         raise CallerError(
-            f"event type {name!r}: attributes are said to be multiple, but neither mandatory nor optional",
+            f"event type {name!r}: attributes are listed as multiple, but are neither mandatory nor optional",
             seen=alone,
-            remedy="Name them there, too.",
+            remedy="List them as mandatory or optional too.",
         )
     listed = [(each, False) for each in mandatory] + [(each, True) for each in optional]
     attributes = tuple(TypeAttribute(each, is_optional, each in multiple) for each, is_optional in listed)

@@ -48,8 +48,8 @@ SILENCE_S = 2.0
 SILENCE_S_MAX = 30.0
 RESENDS_MAX = 3
 NO_REPLY_REMEDY = (
-    "Is the cluster running? `pubsub-cluster status` shows it, with the same --data; "
-    "if it is slow rather than gone, give the client a longer timeout_s (a command: --timeout)."
+    "Is the cluster running? Check with `pubsub-cluster status` and the same --data. If it is only slow, "
+    "increase timeout_s (--timeout on the command line)."
 )
 
 
@@ -386,5 +386,5 @@ def _joined(instructions: Sequence[Instructions]) -> Instructions:
 def _error_of(message: Message) -> PubSubError:
     body = message.header.get("error")
     if not isinstance(body, dict):
-        return ProtocolError("an error reply without an error", seen=body)
+        return ProtocolError("an error reply has no `error` field", seen=body)
     return error_from_dict(body)

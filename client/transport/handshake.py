@@ -25,7 +25,7 @@ def check_version(hello: Mapping[str, Any]) -> None:
     """Check that a cluster speaks our version of the protocol; raise `ProtocolError` if not."""
     if hello.get("version") != PROTOCOL_VERSION:
         raise ProtocolError(
-            "the cluster speaks another version of the protocol",
+            "the cluster uses a different protocol version",
             seen=hello.get("version"),
             limit=PROTOCOL_VERSION,
             remedy="Use the same version of pubsub-cluster on both sides.",

@@ -78,7 +78,9 @@ class HeartbeatMonitor:
                 self._on_silence()
         elif silence_s >= self._timeout_s:
             self._looked_s = -math.inf  # whoever waits once more waits as long again
-            raise self._connection.no_reply(f"nothing was heard while listening for `{self._key[0]}`")
+            raise self._connection.no_reply(
+                f"the cluster stopped responding while listening for `{self._key[0]}`"
+            )
         if (
             now_s - self._connection.greeted_at_s < HEARTBEAT_FRACTION * HEARTBEAT_S
         ):  # nothing else that is answered counts

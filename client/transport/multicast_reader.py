@@ -66,7 +66,7 @@ class MulticastReader:
             try:
                 self.ring = RingReader(facts["ring"])
             except OSError as error:
-                log.info("the broadcast ring cannot be mapped, records come as messages: %s", error)
+                log.info("cannot map the broadcast ring, falling back to PUB/SUB: %s", error)
         self.socket: zmq.Socket[bytes] = context.socket(zmq.SUB)
         self.socket.setsockopt(zmq.LINGER, 0)
         self.socket.setsockopt(zmq.RCVHWM, MESSAGES_QUEUED_MAX)
@@ -78,7 +78,7 @@ class MulticastReader:
             self.socket.connect(facts["endpoint"])
         except (zmq.ZMQError, KeyError, TypeError, ValueError) as error:
             self.close()
-            raise ProtocolError("the cluster did not say where records are", seen=repr(error)) from None
+            raise ProtocolError("the cluster sent an invalid multicast address", seen=repr(error)) from None
         self._topics: dict[int, set[bytes]] = {}  # by generation, the token's topic among them
         self._wanted: dict[int, set[tuple[int, int]]] = {}
 
@@ -96,7 +96,9 @@ class MulticastReader:
             generation, groups = int(invitation["generation"]), [int(one) for one in invitation["groups"]]
             token = token_topic(bytes.fromhex(invitation["token"]))
         except (KeyError, TypeError, ValueError) as error:
-            raise ProtocolError("an invitation lacks something", seen=repr(error)) from None
+            raise ProtocolError(
+                "a multicast invitation has a missing or invalid field", seen=repr(error)
+            ) from None
         topic = whole_topic if self.ring is None else wake_topic
         before = self._topics.get(generation, set())
         topics = {topic(self._life, generation, group) for group in groups}

@@ -45,16 +45,18 @@ class RingReader:
             name, size = str(facts["segment"]), int(facts["size_bytes"])
             self._data_offset, end_offset = int(facts["data_offset"]), int(facts["end_offset"])
         except (KeyError, TypeError, ValueError) as error:
-            raise ProtocolError("the facts of the broadcast ring lack something", seen=repr(error)) from None
+            raise ProtocolError(
+                "the broadcast ring description has a missing or invalid field", seen=repr(error)
+            ) from None
         if "/" in name or size <= 0:
-            raise ProtocolError("the facts of the broadcast ring are not right", seen=dict(facts))
+            raise ProtocolError("the broadcast ring has an invalid name or size", seen=dict(facts))
         descriptor = os.open(f"{SHARED_MEMORY}/{name}", os.O_RDONLY | os.O_CLOEXEC)
         try:
             self._map = mmap.mmap(descriptor, 0, prot=mmap.PROT_READ)
         finally:
             os.close(descriptor)
         if self._data_offset + size > len(self._map):
-            raise ProtocolError("the broadcast ring is smaller than it is said to be", seen=len(self._map))
+            raise ProtocolError("the broadcast ring is smaller than its declared size", seen=len(self._map))
         self.size_bytes = size
         # A hint, and never too late: what a reader may get is written after it has been asked to join.
         self.position = int.from_bytes(self._map[end_offset : end_offset + 8], "little")

@@ -161,7 +161,7 @@ class Transport:
         except (zmq.ZMQError, TypeError) as error:
             socket.close(linger=0)
             raise CallerError(
-                f"this is no endpoint that can be connected to: {error}",
+                f"invalid endpoint: {error}",
                 seen=self._endpoint,
                 remedy="Write ipc:///path/to/client.sock or tcp://host:port; `start` and `status` print it.",
             ) from None

@@ -324,7 +324,9 @@ def _text_predicate(name: str | None, atom: Atom) -> Predicate:
 
 def _check_order(atom: Atom, constant: Any, attribute: Attribute | None) -> None:
     if type(constant) is bool:
-        raise ExpressionError(f"booleans have no order, so `{atom.operator}` takes none", seen=constant)
+        raise ExpressionError(
+            f"booleans have no order, so `{atom.operator}` cannot compare them", seen=constant
+        )
     if attribute is not None and not attribute.has_order:
         raise _unsuited(atom, attribute, "needs an order")
 
@@ -347,7 +349,7 @@ def _check_comparable(atom: Atom, left: Attribute | None, right: Attribute | Non
     if not is_suited:
         domains = [str(side.domain) if side else "not declared" for side in (left, right)]
         raise DomainError(
-            f"attributes {atom.attribute!r} and {atom.other!r} do not compare",
+            f"attributes {atom.attribute!r} and {atom.other!r} cannot be compared",
             seen=domains,
             remedy="Timestamps compare with timestamps, listed values with values of the same list.",
             attribute=atom.attribute,

@@ -42,11 +42,11 @@ _SYNONYMS: Final = {
     "tree": "hierarchical", "path": "hierarchical",
 }  # fmt: skip
 _EXPECTED: Final = {
-    DomainKind.INTEGER: "a whole number of 64 bits",
-    DomainKind.FLOAT: "a number that is not NaN; whole ones have 64 bits",
+    DomainKind.INTEGER: "a 64-bit integer",
+    DomainKind.FLOAT: "a number (not NaN; integers must fit 64 bits)",
     DomainKind.STRING: "a string",
     DomainKind.BOOLEAN: "true or false",
-    DomainKind.TIMESTAMP: "RFC 3339 text with an offset, or whole microseconds since the epoch",
+    DomainKind.TIMESTAMP: "RFC 3339 text with an offset, or integer microseconds since the epoch",
     DomainKind.ENUMERATED: "one of the declared values",
     DomainKind.HIERARCHICAL: "a path of the declared tree",
 }
@@ -185,7 +185,7 @@ class Attribute:
         """
         if self.domain is not DomainKind.HIERARCHICAL:
             raise DomainError(
-                f"attribute {self.name!r} has domain {self.domain}, which is no tree of paths",
+                f"attribute {self.name!r} has domain {self.domain}, which is not hierarchical",
                 seen=path,
                 attribute=self.name,
                 domain=str(self.domain),
@@ -237,7 +237,9 @@ class Domain:
         object.__setattr__(self, "values", example.values)
         if self.name in set(DomainKind):
             raise CallerError(
-                "a domain has the name of a kind of domains", seen=self.name, remedy="Give it another name."
+                "the domain name is reserved for a built-in domain",
+                seen=self.name,
+                remedy="Give it another name.",
             )
 
     def attribute(self, name: str, unique: bool = False) -> Attribute:
@@ -298,7 +300,9 @@ def read_attribute(item: Any, domains: Mapping[str, Domain] | None = None) -> At
     if domains and isinstance(domain, str) and (named := domains.get(domain)) is not None:
         if values or flags["ordered"]:
             raise CallerError(
-                f"{what}: its values are those of its domain", seen=domain, remedy="Leave them out."
+                f"{what}: its named domain already defines `values` and `ordered`",
+                seen=domain,
+                remedy="Leave them out.",
             )
         return named.attribute(item.get("name"), flags["unique"])
     return Attribute(item.get("name"), domain, tuple(values), **flags)

@@ -27,7 +27,7 @@ def number_tree(name: str, paths: tuple[str, ...]) -> tuple[Mapping[str, int], t
         node = ""
         for step in path.split("/"):
             if not step:
-                raise CallerError(f"attribute {name!r}: a path has an empty step", seen=path)
+                raise CallerError(f"attribute {name!r}: a path has an empty segment", seen=path)
             parent, node = node, f"{node}/{step}" if node else step
             if node not in children:
                 children[node] = []

@@ -149,9 +149,9 @@ class EventTypes:
         known = list(self._by_name)[:TYPES_SHOWN_MAX]
         if not names:
             raise EventError(
-                f"the event does not say its type: `{EVENT_TYPE}` is missing",
+                f"the event has no type: `{EVENT_TYPE}` is missing",
                 limit=known,
-                remedy="Say one type or several.",
+                remedy="Set it to a type name or a list of type names.",
                 attribute=EVENT_TYPE,
             )
         optional: dict[str, bool] = {}
@@ -209,7 +209,7 @@ class EventTypes:
                 raise EventError(
                     f"attribute {name!r} belongs to none of the event's types",
                     seen=types,
-                    remedy="Leave it out, or extend a type by it: `pubsub-cluster schema extend-type`.",
+                    remedy="Remove it, or add it to a type with `pubsub-cluster schema extend-type`.",
                     attribute=name,
                 )
             if count > 1 and name not in view.multiple:

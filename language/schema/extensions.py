@@ -88,14 +88,14 @@ def extend_type(schema: Schema, type_name: str, attribute: TypeAttribute) -> Sch
         raise SchemaConflictError(
             f"event type {type_name!r} cannot be extended by a mandatory attribute",
             seen=attribute.name,
-            limit="optional ones: events of this type that are valid now do not have it",
+            limit="optional attributes only, so that existing events stay valid",
             remedy="Add it as optional, or add a type that needs it: `schema add-type`.",
         )
     if attribute.name in (*known.names, EVENT_TYPE):
         raise SchemaConflictError(
             f"event type {type_name!r} has this attribute already",
             seen=attribute.name,
-            remedy="It can be used as it is; what a type has is not changed.",
+            remedy="Use it as declared; a type's existing attributes cannot be changed.",
         )
     _check_declared(schema, type_name, attribute)
     extended = EventType(known.name, (*known.attributes, attribute))
@@ -148,17 +148,17 @@ def extended(schema: Schema, rule: Any, definition: Any, limits: Limits = DEFAUL
     """
     apply = RULES.get(rule) if isinstance(rule, str) else None
     if apply is None:
-        raise CallerError("there is no such rule", seen=rule, limit=sorted(RULES))
+        raise CallerError("unknown schema extension rule", seen=rule, limit=sorted(RULES))
     found = apply(schema, definition)
     name = definition.get("name")
     check_name(name, what=f"name in `{rule}`", limits=limits, error=CallerError)
     size_bytes = len(orjson.dumps(found.to_json()))
     if size_bytes > SCHEMA_SIZE_BYTES_MAX:
         raise LimitError(
-            "the extended schema would be too large, as JSON, in bytes",
+            "the extended schema would be too large (bytes of JSON)",
             seen=size_bytes,
             limit=SCHEMA_SIZE_BYTES_MAX,
-            remedy="Use what is declared already.",
+            remedy="Reuse existing declarations.",
             limit_name="SCHEMA_SIZE_BYTES_MAX",
         )
     return found
@@ -185,7 +185,7 @@ def _extend_type(schema: Schema, definition: Any) -> Schema:
     check_keys(definition, {"type", "name", "multiple", "optional"}, "an extension of a type")
     name, type_name = definition.get("name"), definition.get("type")
     if not isinstance(name, str) or not isinstance(type_name, str):
-        raise CallerError("an extension of a type needs `type` and `name`, two texts", seen=definition)
+        raise CallerError("a type extension needs `type` and `name` as strings", seen=definition)
     flags = {"optional": True, **definition}
     return extend_type(
         schema,
@@ -207,10 +207,10 @@ RULES: Final[Mapping[str, Callable[[Schema, Any], Schema]]] = {
 def _types_of(schema: Schema) -> EventTypes:
     if schema.types is None:
         raise SchemaConflictError(
-            "the schema has no event types, so it is not extended",
+            "the schema has no event types, so it cannot be extended",
             limit="schemas with `types`",
-            remedy='Start an empty data directory with a schema that has "types": [] or a list of types: '
-            "declaring something now could refuse events that are valid.",
+            remedy='Start in an empty data directory with a schema that has "types" (an empty list is '
+            "enough). New declarations in an untyped schema could reject events that are valid today.",
         )
     return schema.types
 
@@ -227,7 +227,7 @@ def _check_declared(schema: Schema, type_name: str, attribute: TypeAttribute) ->
     if declared.unique and attribute.is_multiple:
         raise SchemaConflictError(
             f"attribute {attribute.name!r} is declared unique and would be multiple in type {type_name!r}",
-            limit="unique: subscriptions are stored in forms that rely on it",
+            limit="unique only, because stored subscriptions rely on it",
             remedy="Leave `multiple` out, or add another attribute.",
         )
 
@@ -235,8 +235,10 @@ def _check_declared(schema: Schema, type_name: str, attribute: TypeAttribute) ->
 def _taken(what: str, name: str, known: dict[str, Any], given: dict[str, Any]) -> SchemaConflictError:
     is_same = known == given
     return SchemaConflictError(
-        f"there is {'an' if what[0] in 'ae' else 'a'} {what} of this name",
+        f"{'an' if what[0] in 'ae' else 'a'} {what} of this name already exists",
         seen=name,
         limit=known,
-        remedy="It is the very same: use it." if is_same else "Use it, or take another name.",
+        remedy="The existing definition is identical; use it."
+        if is_same
+        else "Use the existing one, or choose another name.",
     )

@@ -88,7 +88,7 @@ class Schema:
             object.__setattr__(self, "attributes", (_EVENT_TYPE_ATTRIBUTE, *self.attributes))
         elif said != [_EVENT_TYPE_ATTRIBUTE]:
             raise CallerError(
-                f"`{EVENT_TYPE}` is declared otherwise than event types need it",
+                f"the declaration of `{EVENT_TYPE}` conflicts with event types",
                 seen=[each.to_json() for each in said],
                 limit=_EVENT_TYPE_ATTRIBUTE.to_json(),
                 remedy="Leave it out: a schema with types declares it.",

@@ -164,7 +164,7 @@ def compile_in_network(network_text: str) -> TextTest:
         network = ipaddress.ip_network(network_text, strict=False)
     except ValueError:
         raise ExpressionError(
-            "the constant of in_network is no CIDR network",
+            "the constant of in_network is not a CIDR network",
             seen=network_text,
             remedy='Write it as "10.0.0.0/8" or "2001:db8::/32".',
         ) from None
@@ -276,8 +276,12 @@ class _Like(NamedTuple):
             needle: str | re.Pattern[str] = literals[0][1]
             if len(inner) > 1:
                 patterns_size += size
-                _check_segments(size, LIKE_SEGMENT_MAX, "between two stars with a ? among them")
-                _check_segments(patterns_size, LIKE_SEGMENTS_MAX, "between stars with a ? among them, in all")
+                _check_segments(
+                    size, LIKE_SEGMENT_MAX, "in one segment that contains ? and lies between two stars"
+                )
+                _check_segments(
+                    patterns_size, LIKE_SEGMENTS_MAX, "in all segments that contain ? and lie between stars"
+                )
                 # Without alternatives and repeats there is nothing that could backtrack.
                 spelt = "".join(re.escape(part) if isinstance(part, str) else "." for part in inner)
                 needle = re.compile(spelt, re.DOTALL)
@@ -291,7 +295,7 @@ def _check_segments(size: int, limit: int, where: str) -> None:
         "like_segment_max",
         size,
         limit,
-        f"characters of a LIKE pattern {where}",
+        f"LIKE pattern characters {where}",
         "Shorten the pattern, or join several by AND.",
     )
 
@@ -340,8 +344,8 @@ def _compile_re2(pattern: str, ignore_case: bool) -> Any:
         "pattern_steps_max",
         _steps(compiled, pattern, ignore_case),
         PATTERN_STEPS_MAX,
-        "steps of a regular expression",
-        "Shorten it: counted repeats take the most.",
+        "steps in a regular expression",
+        "Simplify it; counted repetitions cost the most.",
     )
     return compiled
 

@@ -270,10 +270,10 @@ class _Reader:
         size = 0
         for piece in pieces:
             if type(piece) is not list or [type(part) for part in piece] != [str, int] or piece[1] < 0:
-                raise ExpressionError("a piece of `$str` is not a list of a text and a count", seen=piece)
+                raise ExpressionError("a piece of `$str` is not a [string, count] pair", seen=piece)
             size += len(piece[0]) * piece[1]
         check_limit(
-            "string_size_bytes_max", size, self.string_size_max, "characters of `$str`", "Shorten the string."
+            "string_size_bytes_max", size, self.string_size_max, "characters in `$str`", "Shorten the string."
         )
         return "".join([text * count for text, count in pieces])
 
@@ -324,7 +324,7 @@ def _check_keys(obj: dict[str, Any], allowed: frozenset[str], operator: Operator
 
 def _untagged(value: dict[str, Any]) -> Any:
     if len(value) != 1:
-        raise ExpressionError("a tagged constant has exactly one member", seen=value)
+        raise ExpressionError("a tagged constant must have exactly one member", seen=value)
     return next(iter(value.values()))
 
 

@@ -209,7 +209,7 @@ def to_expression(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:
         raise ExpressionError(
             "not an expression",
             seen=obj,
-            limit="a condition made with `attr`, a tree, a JSON object or a text",
+            limit="a condition built with `attr`, an expression tree, a JSON object or a string",
         )
     return expression_from_any(obj, limits)
 
@@ -227,7 +227,7 @@ def _operands(condition: Condition, connective: type[And] | type[Or]) -> tuple[E
 def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:
     if isinstance(values, str | bytes):
         raise ExpressionError(
-            "a list of values is needed, not one text", seen=values, remedy="Put it in a list."
+            "a list of values is needed, not a single string", seen=values, remedy="Put it in a list."
         )
     return tuple([_constant(value) for value in values])
 
@@ -237,7 +237,7 @@ def _constant(value: Any) -> Any:
     if isinstance(value, datetime):
         if value.utcoffset() is None:
             raise ExpressionError(
-                "a datetime without an offset is no instant",
+                "the datetime has no UTC offset",
                 seen=value,
                 remedy="Give it a tzinfo, such as UTC.",
             )

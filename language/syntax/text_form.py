@@ -32,7 +32,7 @@ from pubsub_cluster.language.errors import DomainError, ExpressionError, TextSyn
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.syntax.text_hints import hint, operator_hint, text_instead
+from pubsub_cluster.language.syntax.text_hints import hint, operator_hint, table_hint, text_instead
 from pubsub_cluster.language.syntax.text_lexer import (
     BARE_NAME,
     Token,
@@ -228,7 +228,7 @@ class _Parser:
             raise error_at(
                 self.text,
                 opening.position,
-                "an interval has two ends",
+                "an interval must have two ends",
                 advice="A list is written in parentheses.",
             )
         return Atom(
@@ -268,7 +268,7 @@ class _Parser:
                 return _CONSTANT_WORDS[token.keyword]
             if token.keyword in ("NULL", "NAN"):
                 raise self.unexpected(f"{token.keyword} is not a constant", "Use EXISTS or NOT EXISTS.")
-            raise self.unexpected("expected a constant", f"A text goes in quotes: {quoted(token.value)}.")
+            raise self.unexpected("expected a constant", f"Put strings in quotes: {quoted(token.value)}.")
         raise self.unexpected("expected a constant")
 
     def name(self, on_right: bool = False) -> str:
@@ -276,7 +276,7 @@ class _Parser:
         token = self.peek()
         if not self.sees_name():
             is_word = token.kind is TokenKind.WORD
-            advice = "Reserved words go in backquotes as names." if is_word else ""
+            advice = "To use a reserved word as a name, put it in backquotes." if is_word else ""
             raise self.unexpected("expected the name of an attribute", advice)
         name = str(token.value)
         if self.schema.get(name) is None:
@@ -344,7 +344,8 @@ class _Parser:
     def no_operator(self) -> TextSyntaxError:
         if self.sees_word("NOT"):
             return self.unexpected("only IN and EXISTS take NOT here", "Write NOT in front of the predicate.")
-        return self.unexpected("expected an operator", operator_hint(self.peek(), _TEST_KEYWORDS))
+        advice = table_hint(self.text, self.peek()) if self.cursor == 1 else ""
+        return self.unexpected("expected an operator", advice or operator_hint(self.peek(), _TEST_KEYWORDS))
 
 
 def format_text(expression: Expression) -> str:

@@ -57,6 +57,14 @@ def hint(tokens: Sequence[Token], cursor: int) -> str:
     return ""
 
 
+def table_hint(text: str, second: Token) -> str:
+    """Return advice if a delimiter follows the first word of `text`, as in a CSV or TSV row."""
+    is_csv = second.kind is TokenKind.SIGN and second.value == ","
+    if not is_csv and not text.endswith("\t", 0, second.position):
+        return ""
+    return f"This looks like {'CSV' if is_csv else 'TSV'}. Write one expression or JSON object per line."
+
+
 def operator_hint(token: Token, keywords: Iterable[str]) -> str:
     """Return what to write where an operator was expected."""
     known = _WORDS.get(token.keyword)
@@ -78,7 +86,7 @@ def json_operator_hint(operator: object) -> str | None:
 
 def text_instead(name: str) -> str:
     """Return the hint for a bare name on the right of a comparison."""
-    return f"This compares two attributes; for a text write {quoted(name)}."
+    return f"This compares two attributes; for a string write {quoted(name)}."
 
 
 def bare_right_sides(text: str) -> list[tuple[str, str]]:

@@ -19,11 +19,13 @@ _CHARACTER_HINTS: Final = {
     "&": "Write AND.",
     "|": "Write OR.",
     "!": "Write NOT in front of the predicate, or != for a comparison.",
+    "/": "Arithmetic is not supported. Paths and patterns go in quotes.",
     "~": "Write MATCHES for a regular expression, NOT for a negation.",
-    "%": "In a LIKE pattern, in quotes, * is any run of characters.",
-    "*": "Patterns go in quotes after LIKE.",
-    ";": "An expression ends without a sign.",
-    "{": "An expression in JSON begins with a brace, one in text form has none.",
+    "%": "Arithmetic is not supported. In a quoted LIKE pattern, use * for any run of characters.",
+    "*": "Arithmetic is not supported. Wildcard patterns go in quotes after LIKE.",
+    ";": "Remove the semicolon. If this is a CSV row, convert the file to one expression or JSON object "
+    "per line.",
+    "{": "Braces belong to the JSON form; the text form uses parentheses.",
     "\u201c": 'Use plain quotes: ".',
     "\u201d": 'Use plain quotes: ".',
     "\u2018": "Use plain quotes: '.",
@@ -117,7 +119,7 @@ def check_unicode(text: str) -> None:
     """Raise `TextSyntaxError` for a lone surrogate, as which an argument's bytes arrive that are no UTF-8."""
     if utf8_size_bytes(text) < 0:
         position = next(at for at, char in enumerate(text) if "\ud800" <= char <= "\udfff")
-        condition = "the expression is not valid Unicode: half of a character stands alone"
+        condition = "the expression is not valid Unicode: it contains a lone surrogate"
         raise error_at(text, position, condition, seen=text[position], advice="Send UTF-8.")
 
 
@@ -171,7 +173,7 @@ def unquoted(text: str, lexeme: str, start: int) -> str:
                 start + 1 + escape.start(),
                 "unknown escape in quotes",
                 seen=escape[0],
-                advice=r"Known are \\ \" \' \` \n \t \r \uXXXX \UXXXXXXXX; write \\ for a backslash.",
+                advice=r"Valid escapes: \\ \" \' \` \n \t \r \uXXXX \UXXXXXXXX; write \\ for a backslash.",
             )
         return char
 
@@ -194,12 +196,18 @@ def _no_token(text: str, position: int) -> TextSyntaxError:
         return error_at(
             text, start, "a quote is not closed", seen=char, advice="Close it, or write \\ before it."
         )
+    if (
+        char in "+-"
+        and text[start + 1 : start + 2].isspace()
+        and not text[:start].rstrip().endswith(tuple("=<>([,"))
+    ):
+        return error_at(text, start, "unexpected character", seen=char, advice="Arithmetic is not supported.")
     if char.isdigit() or char in "-.+":
         return error_at(
             text,
             start,
             "not a number",
             seen=text[start : start + 24].split()[0],
-            advice="Texts and dates go in quotes; names that begin like a number go in backquotes.",
+            advice="Strings and dates go in quotes; names that begin like a number go in backquotes.",
         )
     return error_at(text, start, "unexpected character", seen=char, advice=_CHARACTER_HINTS.get(char, ""))

@@ -7,6 +7,7 @@ limits on nodes, nesting and string sizes. `pubsub_cluster.language.compiler.nor
 
 from __future__ import annotations
 
+from enum import Enum
 from typing import Any, Final
 
 from pubsub_cluster.language.errors import ExpressionError
@@ -67,14 +68,17 @@ def checked_constant(value: Any, limits: Limits = DEFAULT_LIMITS) -> Constant:
             "string_size_bytes_max",
             size_bytes,
             limits.string_size_bytes_max,
-            "UTF-8 bytes of a string constant",
+            "UTF-8 bytes in a string constant",
             "Shorten the string.",
         )
         return value  # type: ignore[no-any-return]
     if value is None:
         raise ExpressionError("null is not a constant", remedy="Use `exists` or `not exists`.")
     raise ExpressionError(
-        "a constant is of no kind that values have", seen=value, limit="string, number or boolean"
+        f"unsupported constant type {kind.__name__}",
+        seen=value,
+        limit="string, number or boolean",
+        remedy="Use the enum member's `.value`." if isinstance(value, Enum) else None,
     )
 
 
@@ -97,7 +101,8 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
         raise ExpressionError(
             f"`{operator}` needs the name of an attribute",
             limit=f"any attribute: {', '.join(sorted(TEXT_OPERATORS))}",
-            remedy="Name the attribute; for a whole text in any attribute use `like` without wildcards.",
+            remedy="Name the attribute; to match a whole string in any attribute, use `like` without "
+            "wildcards.",
         )
     if atom.other is not None:
         _check_comparison_of_attributes(atom, limits)
@@ -108,13 +113,15 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
         if operator in WITH_TEXT and type(constant) is not str:
             raise ExpressionError(f"`{operator}` takes a string", seen=constant)
         if operator in WITH_ORDER and type(constant) is bool:
-            raise ExpressionError(f"booleans have no order, so `{operator}` takes none", seen=constant)
+            raise ExpressionError(
+                f"booleans have no order, so `{operator}` cannot compare them", seen=constant
+            )
     if atom.ignore_case:
         if operator not in IGNORE_CASE_OPERATORS:
             raise ExpressionError(f"`{operator}` cannot ignore case", limit=sorted(IGNORE_CASE_OPERATORS))
         for constant in constants:
             if type(constant) is not str:
-                raise ExpressionError("only strings have a case to ignore", seen=constant)
+                raise ExpressionError("only strings can be compared ignoring case", seen=constant)
 
 
 def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
@@ -157,7 +164,7 @@ def check_node_count(node_count: int, limits: Limits) -> None:
         "nodes_per_subscription_max",
         node_count,
         limits.nodes_per_subscription_max,
-        "connectives, predicates and list members of one subscription",
+        "connectives, predicates and list members in one subscription",
         "Split it into several subscriptions.",
     )
 

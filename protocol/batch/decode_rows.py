@@ -57,7 +57,7 @@ def decode_event(document: bytes | memoryview, batch_format: str) -> Any:
     try:
         return DECODERS[batch_format](document)
     except (*DECODE_ERRORS, TypeError) as found:  # TypeError: a MessagePack map as a key
-        raise EventError(f"the event is no {batch_format} document", seen=str(found)) from None
+        raise EventError(f"the event is not valid {batch_format}", seen=str(found)) from None
 
 
 def decode_rows(

@@ -39,13 +39,13 @@ def columns_of_arrow(given: Any) -> Mapping[str, Any] | None:
         return None
     if not hasattr(given, "schema") or not hasattr(given, "columns"):
         raise EventError(
-            "this is no batch of events",
+            "unsupported batch type",
             seen=type(given).__name__,
             limit="an Arrow table or record batch",
-            remedy="Of a reader publish each record batch, or `reader.read_all()`; of an array make a table.",
+            remedy="For a reader, publish each record batch or `reader.read_all()`. Put an array in a table.",
         )
     if len(set(given.schema.names)) < len(given.schema.names):
-        raise CallerError("two columns of the table have one name", seen=given.schema.names)
+        raise CallerError("two columns of the table have the same name", seen=given.schema.names)
     return dict(zip(given.schema.names, given.columns, strict=True))
 
 
@@ -71,10 +71,10 @@ def values_of_arrow(
         array = arrow.concat_arrays(array.chunks) if array.num_chunks else arrow.array([], array.type)
     if not isinstance(array, arrow.Array):
         raise CallerError(
-            f"column {name!r} is no array",
+            f"column {name!r} is not an array",
             seen=type(array).__name__,
             limit="an Arrow array or chunked array",
-            remedy="Give a column of it; of one event give a list with it.",
+            remedy="Pass an array for each column, or publish a single event as `[event]`.",
         )
     types = arrow.types
     if types.is_dictionary(array.type):
@@ -86,10 +86,10 @@ def values_of_arrow(
         array = array.cast(_without_views(array.type, arrow))
     if types.is_duration(array.type):
         raise CallerError(
-            f"column {name!r} has a type that is not carried",
+            f"column {name!r} has an unsupported type",
             seen=str(array.type),
             limit="booleans, integers, floats, decimals, timestamps, dates, text, and lists of these",
-            remedy="Cast it to int64: then it is a number of its unit.",
+            remedy="Cast it to int64 to publish it as a count of its time unit.",
         )
     valid = None if array.null_count == 0 else array.is_valid().to_numpy(zero_copy_only=False)
     kind = array.type

@@ -41,20 +41,20 @@ def columns_of_pandas(given: Any) -> Mapping[str, Any] | None:
         return None
     if getattr(given, "ndim", 0) != 2:
         raise EventError(
-            "this is no batch of events",
+            "unsupported batch type",
             seen=type(given).__name__,
             limit="a DataFrame, or a dict of columns",
-            remedy="Give a dict with it, from the attribute's name.",
+            remedy="For a row, use `[row.to_dict()]`; for a column, use `{name: series}`.",
         )
     names = list(given.columns)
     if not all(isinstance(name, str) for name in names):
         raise CallerError(
-            "a column of the DataFrame has a name that is not text",
+            "a column name of the DataFrame is not a string",
             seen=next(repr(name) for name in names if not isinstance(name, str)),
             remedy="Name the columns as the attributes: `df.columns = [...]`.",
         )
     if len(set(names)) < len(names):
-        raise CallerError("two columns of the DataFrame have one name", seen=names)
+        raise CallerError("two columns of the DataFrame have the same name", seen=names)
     return dict(given.items())
 
 

@@ -143,7 +143,7 @@ def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
             raise CallerError(
                 "the JSON array of events is not well formed",
                 seen=str(found),
-                remedy="Send one object per line: then a bad line costs only its own event.",
+                remedy="Send one object per line, so that only the invalid lines are rejected.",
             ) from None
     if (payload := _lines_in_place(document)) is not None:
         return payload
@@ -270,7 +270,7 @@ class _Column(NamedTuple):
             return cls(array.tolist(), valid)
         if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
             raise CallerError(
-                f"column {name!r} has a dtype that is not carried",
+                f"column {name!r} has an unsupported dtype",
                 seen=str(array.dtype),
                 limit="booleans, integers, floats, datetime64, text and objects",
             )
@@ -305,7 +305,7 @@ def _not_a_column(name: str, given: Any, array: npt.NDArray[Any]) -> CallerError
             f"column {name!r} is a single value: this looks like one event, not like columns",
             seen=given,
             limit="a list of events, or an array of values for each name",
-            remedy="Give a list with it.",
+            remedy="Wrap the event in a list: `[event]`.",
         )
     return CallerError(
         f"column {name!r} is not one-dimensional",

@@ -89,7 +89,7 @@ def check_buffers(header: Mapping[str, Any], buffers: Sequence[Buffer], limits: 
             _check_one_row(buffers[0], size_bytes - memoryview(buffers[0]).nbytes)
             return size_bytes
         if len(buffers) != 2:
-            raise ProtocolError("a batch of rows has two buffers", seen=len(buffers), limit=2)
+            raise ProtocolError("a batch of rows must have two buffers", seen=len(buffers), limit=2)
         offsets = _array(buffers[0], "<i8", event_count + 1, "the offsets of the events")
         _check_offsets(offsets, _flat(buffers[1], "the events").nbytes, "the offsets of the events")
         return size_bytes
@@ -175,7 +175,7 @@ def _check_column_list(columns: Any, limits: Limits) -> None:
         _check_keys(column, {"name", "type", "valid", "many"})
         name = check_name(column.get("name"), what="name of a column", limits=limits, error=ProtocolError)
         if name in names:
-            raise ProtocolError("two columns have one name", seen=name)
+            raise ProtocolError("two columns have the same name", seen=name)
         names.add(name)
         if column.get("type") not in COLUMN_TYPES:
             raise ProtocolError(

@@ -176,7 +176,8 @@ def read_book(
         raise ExpressionError(
             "Sigma rules and subscriptions cannot be matched in one run",
             seen=[str(path) for path in paths],
-            remedy="Sigma rules want normalised events, subscriptions want them as they are: run it twice.",
+            remedy="Run them separately: Sigma rules need normalised events, and subscriptions need the "
+            "originals.",
         )
     if kinds == {True}:
         return _sigma_book(paths, logsources, limits)
@@ -223,7 +224,7 @@ def _add_lines(
             rule_id = str(item.get("id") or where)
             window = window_given(item.get("valid_from"), item.get("valid_until"))
             if rule_id in known:
-                raise ExpressionError("a rule with this id is there already", seen=rule_id)
+                raise ExpressionError("a rule with this id already exists", seen=rule_id)
         except PubSubError as error:
             book.refused.append(Refusal(where, str((item or {}).get("id", "")), str(error)))
             continue

@@ -208,7 +208,7 @@ def test_instants_are_shown_as_people_write_them() -> None:
 def test_a_bad_endpoint_is_a_clean_error(endpoint: str) -> None:
     result = CliRunner().invoke(cli, ["status", "--endpoint", endpoint, "--timeout", "0.2"])
     assert result.exit_code == 1
-    assert "Error: this is no endpoint" in result.stderr
+    assert "Error: invalid endpoint" in result.stderr
     assert f'seen:    "{endpoint}"' in result.stderr
 
 

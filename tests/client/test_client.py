@@ -52,7 +52,7 @@ def test_metadata_is_kept_unless_an_update_gives_it(cluster: FakeCluster, client
         assert given or "metadata" not in cluster.subscriptions["a"]
     for number in (math.nan, math.inf, -math.inf):
         for metadata in ({"a": number}, {"a": [{"b": (1.5, number)}], "c": None}):
-            with pytest.raises(CallerError, match="a number that JSON does not have"):
+            with pytest.raises(CallerError, match="NaN or an infinity"):
                 client.update("a", "TRUE", metadata=metadata)
             (refused,) = client.subscribe_many([{"expr": "TRUE", "metadata": metadata}])
             assert isinstance(refused, CallerError)
@@ -188,7 +188,7 @@ def test_every_form_of_a_batch(cluster: FakeCluster, client: Client, batch: Any)
 
 
 def test_what_is_no_batch_is_refused_here(cluster: FakeCluster, client: Client) -> None:
-    with pytest.raises(CallerError, match="no batch"):
+    with pytest.raises(CallerError, match="unsupported batch type"):
         client.publish(7)  # type: ignore[arg-type]
     cluster.limits["events_per_batch_max"] = 2
     with Client(endpoint=cluster.endpoint) as other, pytest.raises(LimitError, match="too many events"):
@@ -271,7 +271,7 @@ def test_what_was_taken_from_a_list_is_sent_before_a_batch_that_cannot_be(
     cluster: FakeCluster, client: Client
 ) -> None:
     batches: list[Any] = [[{"x": 1}], [{"x": 2}], 7, [{"x": 3}]]
-    with pytest.raises(EventError, match="no batch"):
+    with pytest.raises(EventError, match="unsupported batch type"):
         list(client.publish_stream(batches, in_flight=32))
     client.ping()
     assert cluster.ops() == ["publish", "publish", "ping"]

@@ -69,7 +69,7 @@ def test_a_deep_constant_is_one_items_error(cluster: Cluster) -> None:
 def test_metadata_that_no_answer_can_carry_are_one_items_error(cluster: Cluster, value: bytes) -> None:
     item = b'{"id":"rich","expr":"x = 1","metadata":{"n":' + value + b"}}"
     body = raw_request(cluster, [MAGIC, b'{"op":"subscribe","request":"rich","items":[' + item + b"]}"])
-    assert body["results"][0]["error"]["condition"] == "metadata cannot be told again as JSON"
+    assert body["results"][0]["error"]["condition"] == "metadata cannot be encoded as JSON"
     with cluster.client() as client:
         assert isinstance(client.describe_many(["rich"])[0], PubSubError)
 

@@ -80,7 +80,7 @@ def test_resize_under_load() -> None:
             client.resize(2, 1, wait=False)
             found = client.resize(1, 1)
             assert found["resizing"] is None and len(found["workers"]) == 1
-            with cluster.client() as other, pytest.raises(ClusterError, match="taken the place of this one"):
+            with cluster.client() as other, pytest.raises(ClusterError, match="superseded this one"):
                 client.resize(2, 1, on_look=lambda _: other.resize(1, 1, wait=False))
             starting = client.resize(2, 1, wait=False)
             pids = [worker["pid"] for worker in starting["workers"] if worker["pid"] and not worker["ready"]]

@@ -149,7 +149,7 @@ def test_durations_are_refused_as_numpys_are() -> None:
     import pyarrow as arrow
 
     for column in (np.array([1], "m8[s]"), arrow.array([1, None], arrow.duration("s"))):
-        with pytest.raises(CallerError, match=r"column 'x' has a d?type that is not carried"):
+        with pytest.raises(CallerError, match=r"column 'x' has an unsupported d?type"):
             payload_from_columns({"x": column})
 
 
@@ -160,11 +160,11 @@ def test_of_arrow_only_tables_and_record_batches_are_batches() -> None:
     table = arrow.table({"a": [1, 2]})
     reader = arrow.RecordBatchReader.from_batches(table.schema, table.to_batches())
     for other in (reader, table.schema, table.column("a"), arrow.scalar(1)):
-        with pytest.raises(EventError, match="no batch of events") as found:
+        with pytest.raises(EventError, match="unsupported batch type") as found:
             payload_from_columns(other)
         assert found.value.seen == type(other).__name__ and "read_all()" in str(found.value)
     for other in (table, arrow.scalar(1)):
-        with pytest.raises(CallerError, match="column 'a' is no array"):
+        with pytest.raises(CallerError, match="column 'a' is not an array"):
             payload_from_columns({"a": other})
     assert events_of(reader.read_all()) == events_of(next(iter(table.to_batches()))) == events_of(table)
 

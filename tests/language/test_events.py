@@ -65,12 +65,12 @@ def test_flattened(event: dict[str, Any], flat: dict[str, Any]) -> None:
         (None, "not an object"),
         ([{"a": 1}], "not an object"),
         ("a", "not an object"),
-        ({1: 1}, "not text"),
+        ({1: 1}, "not a string"),
         ({"a": float("nan")}, "NaN"),
         ({"a": [float("nan")]}, "NaN"),
-        ({"a": b"x"}, "type that JSON does not have"),
+        ({"a": b"x"}, "unsupported type"),
         ({"a": datetime.date(2013, 1, 1)}, "RFC 3339"),
-        ({"a": {1, 2}}, "type that JSON does not have"),
+        ({"a": {1, 2}}, "unsupported type"),
     ],
 )
 def test_refused(event: Any, said: str) -> None:

@@ -88,7 +88,7 @@ def test_times_are_microseconds() -> None:
     rows = payload_of([{"t": second.tz_localize("UTC")}, {"t": second}])
     raw = decode_payload(rows.header, rows.buffers, Schema((Attribute("t", DomainKind.TIMESTAMP),)))
     assert event_values(raw, 0) == {"t": (1_000_000,)} and set(rows.refused) == set(raw.refused) == {1}
-    with pytest.raises(CallerError, match="not carried"):
+    with pytest.raises(CallerError, match="unsupported"):
         events_of({"t": pd.Series([second - EPOCH])})
 
 
@@ -98,12 +98,12 @@ def test_a_whole_dataframe() -> None:
     assert events_of(frame) == events_of(columns) == events_of({"n": [WIDE, None], "s": ["a", None]})
     assert events_of(frame[:0])[0] == events_of(pd.DataFrame())[0] == []
     for names in (["a", 1], [("a", "b"), "c"]):
-        with pytest.raises(CallerError, match="not text"):
+        with pytest.raises(CallerError, match="not a string"):
             events_of(pd.DataFrame([[1, 2]], columns=pd.Index(names, dtype="object")))
-    with pytest.raises(CallerError, match="have one name"):
+    with pytest.raises(CallerError, match="have the same name"):
         events_of(pd.DataFrame([[1, 2]], columns=["a", "a"]))
     for other in (frame["n"], frame.index, pd.NA):
-        with pytest.raises(EventError, match="no batch of events"):
+        with pytest.raises(EventError, match="unsupported batch type"):
             events_of(other)
     with pytest.raises(CallerError, match="not one-dimensional"):
         events_of({"a": frame})

@@ -155,7 +155,7 @@ def test_commands_say_what_was_rejected_and_why(spark: SparkSession, tmp_path: P
     said = CliRunner().invoke(cli, command)
     assert said.exit_code == 1, said.output
     assert "3 rows of 1 file: 2 events, 1 rejected" in said.stdout
-    assert "1  attribute 'n' has domain integer and takes a whole number of 64 bits" in said.stdout
+    assert "1  attribute 'n' has domain integer and takes a 64-bit integer" in said.stdout
     assert "Ignored undeclared columns: more" in said.stderr
     again = CliRunner().invoke(cli, [*command, "--json"])
     assert again.exit_code == 1

@@ -45,9 +45,9 @@ def test_a_link_and_a_file_are_refused(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(StartError, match="symbolic link"):
         paths.ensure_private_dir(tmp_path / "link")
-    with pytest.raises(StartError, match="no directory"):
+    with pytest.raises(StartError, match="not a directory"):
         paths.ensure_private_dir(tmp_path / "file")
-    with pytest.raises(StartError, match="cannot be made"):
+    with pytest.raises(StartError, match="cannot be created"):
         paths.ensure_private_dir(tmp_path / "file" / "below")
 
 

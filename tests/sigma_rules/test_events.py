@@ -71,9 +71,9 @@ def test_normalised(event: dict[str, Any], expected: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("event", "said"),
     [
-        ({"a": {1: 2}}, "no text"),
-        ({"a": b"x"}, "none that JSON has"),
-        ({"a": float("nan")}, "none that JSON has"),
+        ({"a": {1: 2}}, "not a string"),
+        ({"a": b"x"}, "not a valid JSON scalar"),
+        ({"a": float("nan")}, "not a valid JSON scalar"),
     ],
 )
 def test_refused(event: dict[str, Any], said: str) -> None:
@@ -126,12 +126,12 @@ def test_a_users_file_extends_the_table(tmp_path: Path) -> None:
         ("[[logsource]", "not TOML"),
         ("[[sources]]", "unknown tables"),
         ("[logsource]\nproduct = 'x'", "not a list"),
-        ("[[logsource]]\nproduct = 'x'", "bad"),
-        ("[[logsource]]\nproduct = 1\nwhere = {}", "bad"),
-        ("[[logsource]]\nwhere = { a = 'x' }", "lists of texts"),
-        ("[[logsource]]\nwhere = { a = [] }", "lists of texts"),
-        ("[[logsource]]\nwhere = { a = [true] }", "lists of texts"),
-        ("[[alias]]\nfield = 'x'", "bad"),
+        ("[[logsource]]\nproduct = 'x'", "invalid .* entry"),
+        ("[[logsource]]\nproduct = 1\nwhere = {}", "invalid .* entry"),
+        ("[[logsource]]\nwhere = { a = 'x' }", "lists of strings"),
+        ("[[logsource]]\nwhere = { a = [] }", "lists of strings"),
+        ("[[logsource]]\nwhere = { a = [true] }", "lists of strings"),
+        ("[[alias]]\nfield = 'x'", "invalid .* entry"),
     ],
 )
 def test_bad_files(document: str, said: str, tmp_path: Path) -> None:

@@ -81,7 +81,7 @@ def test_an_archive_that_lies_or_is_torn_is_refused_by_member(tmp_path: Path) ->
     data[size_at : size_at + 4] = (10).to_bytes(4, "little")
     path.write_bytes(data)
     found = load_rules([path])
-    assert [rule.id for rule in found.rules] == [RULE_ID] and "cannot give it" in found.refused[0].reason
+    assert [rule.id for rule in found.rules] == [RULE_ID] and "cannot be extracted" in found.refused[0].reason
 
 
 @pytest.mark.parametrize(
@@ -189,4 +189,4 @@ def test_no_rules_are_no_clean_log(tmp_path: Path) -> None:
     events.write_text("{}\n")
     result = CliRunner().invoke(cli, ["match", "--rules", str(torn), str(events)])
     assert result.exit_code == 1
-    assert "no zip archive" in result.stderr and "no rule to match with" in result.stderr
+    assert "not a zip archive" in result.stderr and "no rule to match with" in result.stderr

@@ -75,7 +75,9 @@ def test_several_documents_in_a_file(tmp_path: Path) -> None:
     assert [each.logsource.product for each in found.not_applicable] == ["linux"]
     reasons = [each.reason for each in found.refused]
     for reason, said in zip(
-        reasons, ["has this id", "no counterpart", "not a map", "several events", "not YAML"], strict=True
+        reasons,
+        ["has this id", "unsupported modifier", "YAML mapping", "correlation rules", "not YAML"],
+        strict=True,
     ):
         assert said in reason
     assert found.refused[1].where.endswith("(document 3)") and found.refused[1].id == OTHER_ID

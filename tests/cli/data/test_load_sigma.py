@@ -73,8 +73,8 @@ def test_dry_run(folder: Path) -> None:
     assert result.exit_code == 0
     lines = result.stdout.splitlines()
     assert [line.split("  ")[0] for line in lines[2:]] == ["loaded", "loaded", "not applicable", "refused"]
-    assert "parts of a time" in lines[-1] or "no counterpart" in lines[-1]
-    assert "no mapping names its log source: product linux" in lines[-2]
+    assert "timestamp part" in lines[-1] or "unsupported modifier" in lines[-1]
+    assert "no mapping for its log source: product linux" in lines[-2]
     assert "Would load 2 of 4 rules; refused 1, not applicable 1." in result.stderr
     assert "2 high" in result.stderr and "Predicates: 4" in result.stderr
 

@@ -191,7 +191,7 @@ def test_update_keeps_handle_and_window_and_replaces_the_row() -> None:
 def test_metadata_has_no_number_that_json_does_not_have() -> None:
     registry = new_registry()
     for number in (float("nan"), float("inf")):
-        with pytest.raises(ExpressionError, match="a number that JSON does not have"):
+        with pytest.raises(ExpressionError, match="NaN or an infinity"):
             registry.stage_subscribe({"id": "a", "expr": EXPR, "metadata": {"a": {"b": [number]}}})
     registry.stage_subscribe({"id": "a", "expr": EXPR, "metadata": {"a": None, "b": "null"}})
 

@@ -114,7 +114,7 @@ def test_furniture_of_the_paper() -> None:
         "attribute 'colour' is not declared and the schema is closed",
         None,
         "attribute 'price' is unique for the event's types and has several values",
-        "the event does not say its type: `event_type` is missing",
+        "the event has no type: `event_type` is missing",
         "there is no such event type",
         "attribute 'period' belongs to none of the event's types",
         "attribute 'kind' has domain hierarchical: not a declared value",
@@ -168,7 +168,7 @@ def test_schema_text_goes_round_and_untyped_schemas_are_as_they_were() -> None:
     assert nothing.types is not None and nothing.closed
     assert refusals(nothing, [{"event_type": "a"}, {}]) == [
         "there is no such event type",
-        "the event does not say its type: `event_type` is missing",
+        "the event has no type: `event_type` is missing",
     ]
 
 
@@ -186,15 +186,18 @@ def test_schema_text_goes_round_and_untyped_schemas_are_as_they_were() -> None:
             },
             "declared unique",
         ),
-        ({"attributes": [{"name": "event_type", "domain": "integer"}], "types": []}, "declared otherwise"),
-        ({"domains": [{"name": "float", "domain": "float"}]}, "name of a kind"),
+        (
+            {"attributes": [{"name": "event_type", "domain": "integer"}], "types": []},
+            "conflicts with event types",
+        ),
+        ({"domains": [{"name": "float", "domain": "float"}]}, "reserved for a built-in"),
         ({"domains": [{"name": "d", "domain": "float"}, {"name": "d", "domain": "float"}]}, "declared twice"),
         (
             {
                 "domains": [{"name": "d", "domain": "enumerated", "values": ["a"]}],
                 "attributes": [{"name": "x", "domain": "d", "values": ["a"]}],
             },
-            "values are those of its domain",
+            "named domain already defines",
         ),
         ({"types": {}}, "not a list"),
         ({"types": [{"name": "t", "attributes": [{"name": "x", "unique": True}]}]}, "unknown members"),
@@ -208,15 +211,19 @@ def test_impossible_declarations(schema: dict[str, Any], condition: str) -> None
 @pytest.mark.parametrize(
     ("rule", "definition", "condition"),
     [
-        ("add_domain", {"name": "category", "domain": "string"}, "there is a domain of this name"),
-        ("add_attribute", {"name": "price", "domain": "integer"}, "there is an attribute of this name"),
-        ("add_attribute", {"name": "event_type", "domain": "string"}, "there is an attribute of this name"),
+        ("add_domain", {"name": "category", "domain": "string"}, "a domain of this name already exists"),
+        ("add_attribute", {"name": "price", "domain": "integer"}, "an attribute of this name already exists"),
+        (
+            "add_attribute",
+            {"name": "event_type", "domain": "string"},
+            "an attribute of this name already exists",
+        ),
         ("extend_type", {"type": "boat", "name": "period"}, "no event type of this name"),
         ("extend_type", {"type": "furniture", "name": "period", "optional": False}, "by a mandatory"),
         ("extend_type", {"type": "furniture", "name": "price"}, "has this attribute already"),
         ("extend_type", {"type": "furniture", "name": "event_type"}, "has this attribute already"),
         ("extend_type", {"type": "furniture", "name": "perod"}, "that is not declared"),
-        ("add_type", {"name": "furniture"}, "there is an event type of this name"),
+        ("add_type", {"name": "furniture"}, "an event type of this name already exists"),
         ("add_type", {"name": "boat", "attributes": [{"name": "sail"}]}, "that is not declared"),
     ],
 )
@@ -224,7 +231,7 @@ def test_conflicts_are_refused(rule: str, definition: dict[str, Any], condition:
     with pytest.raises(SchemaConflictError, match=condition) as refused:
         extended(FURNITURE, rule, definition)
     assert refused.value.remedy
-    with pytest.raises(SchemaConflictError, match="no event types, so it is not extended"):
+    with pytest.raises(SchemaConflictError, match="no event types, so it cannot be extended"):
         extended(Schema(), rule, {**definition, "name": "new"} if rule != "extend_type" else definition)
 
 

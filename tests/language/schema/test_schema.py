@@ -130,7 +130,7 @@ def test_subtrees_are_intervals() -> None:
     assert tree.subtree("q") == (5, 5)
     with pytest.raises(DomainError, match="hierarchical"):
         tree.subtree("f/x")
-    with pytest.raises(DomainError, match="no tree"):
+    with pytest.raises(DomainError, match="not hierarchical"):
         ATTRIBUTES["string"].subtree("f")
 
 
@@ -231,9 +231,9 @@ def test_timestamps_equal_datetime(local: datetime, offset_minutes: int) -> None
         ({"name": "x", "domain": "enumerated", "values": ("a", "a")}, "twice"),
         ({"name": "x", "domain": "enumerated", "values": ("a", 1)}, "is not a string"),
         ({"name": "x", "domain": "integer", "ordered": True}, "ordered"),
-        ({"name": "x", "domain": "hierarchical", "values": ("a//b",)}, "empty step"),
-        ({"name": "x", "domain": "hierarchical", "values": ("/a",)}, "empty step"),
-        ({"name": "x", "domain": "hierarchical", "values": ("",)}, "empty step"),
+        ({"name": "x", "domain": "hierarchical", "values": ("a//b",)}, "empty segment"),
+        ({"name": "x", "domain": "hierarchical", "values": ("/a",)}, "empty segment"),
+        ({"name": "x", "domain": "hierarchical", "values": ("",)}, "empty segment"),
     ],
 )
 def test_impossible_declarations(arguments: dict[str, Any], said: str) -> None:
@@ -323,5 +323,5 @@ def test_a_constant_on_an_integer_is_told_what_constants_may_be() -> None:
     assert declared.canonical_constant(2.5) == 2.5
     with pytest.raises(DomainError, match="takes a number"):
         declared.canonical_constant("2")
-    with pytest.raises(DomainError, match="takes a whole number"):
+    with pytest.raises(DomainError, match="takes a 64-bit integer"):
         declared.canonical_value(2.5)

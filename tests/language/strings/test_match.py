@@ -226,7 +226,7 @@ def test_in_network(network: str, text: str, holds: bool) -> None:
 
 @pytest.mark.parametrize("network", ["", "10.0.0.0/33", "x", "10.0.0/8", "::/129"])
 def test_networks_that_are_refused(network: str) -> None:
-    with pytest.raises(ExpressionError, match="no CIDR network"):
+    with pytest.raises(ExpressionError, match="not a CIDR network"):
         text_test("in_network", network)
 
 

@@ -151,10 +151,10 @@ def test_writing_is_readable() -> None:
         ("a IN (1 2)", 8, "comma"),
         ("a IN (1, 2", 10, "comma"),
         ("a BETWEEN 1 OR 2", 12, "needs AND"),
-        ("a BETWEEN 1 AND b", 16, "A text goes in quotes"),
+        ("a BETWEEN 1 AND b", 16, "Put strings in quotes"),
         ("a = NULL", 4, "NULL is not a constant"),
         ("a = nan", 4, "NAN is not a constant"),
-        ("a IN (b)", 6, "A text goes in quotes"),
+        ("a IN (b)", 6, "Put strings in quotes"),
         ("in = 1", 0, "backquotes"),
         ("'a' = 1", 0, "name of an attribute"),
         ("a PREFIX 5", 0, "takes a string"),
@@ -333,10 +333,10 @@ def test_an_undeclared_name_on_the_right_may_be_a_text() -> None:
     closed = Schema((Attribute("origin", "string"),), closed=True)
     with pytest.raises(TextSyntaxError) as refused:
         parse_text("origin = JFK", closed)
-    assert 'for a text write "JFK"' in str(refused.value.remedy)
+    assert 'for a string write "JFK"' in str(refused.value.remedy)
     with pytest.raises(TextSyntaxError) as refused:
         parse_text("JFK = origin", closed)
-    assert "for a text" not in str(refused.value.remedy)
+    assert "for a string" not in str(refused.value.remedy)
 
 
 def test_bare_names_on_the_right_are_found() -> None:

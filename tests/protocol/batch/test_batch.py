@@ -347,7 +347,7 @@ def test_limits_of_a_batch() -> None:
 def test_one_event_instead_of_a_list_says_so(event: dict[str, Any]) -> None:
     with pytest.raises(CallerError, match="looks like one event") as found:
         payload_from_columns(event)
-    assert str(found.value).endswith("Give a list with it.")
+    assert str(found.value).endswith("Wrap the event in a list: `[event]`.")
     assert repr(list(event)[-1]) in found.value.condition
     with pytest.raises(CallerError, match=r"not one-dimensional; seen \[2, 1\]"):
         payload_from_columns({"a": np.zeros((2, 1))})

@@ -82,7 +82,7 @@ def test_each_owner_finds_its_own_in_a_record(entries: list[Entry], mine: set[in
 @pytest.mark.parametrize("cut", [0, 10, -1])
 def test_other_bytes_are_no_record(cut: int) -> None:
     data = b"".join(encode_record({"event": 1}, columns_of([Entry(1, 2, (3,), ("s",))])))
-    with pytest.raises(ProtocolError, match="no record"):
+    with pytest.raises(ProtocolError, match="malformed multicast record"):
         Record(data[:cut] if cut >= 0 else data + b"\0")
 
 

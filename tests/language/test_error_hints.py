@@ -1,0 +1,39 @@
+"""Common mistakes get a remedy that names the actual problem."""
+
+from enum import StrEnum
+
+import pytest
+
+from pubsub_cluster.language.errors import ExpressionError, TextSyntaxError
+from pubsub_cluster.language.syntax.python_form import attr
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.values import check_name
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("id,owner,expr", "looks like CSV"),
+        ("id;owner;expr", "CSV"),
+        ("id\towner\texpr", "looks like TSV"),
+        ("a = 1 AND path\tUNDR 'x'", "Did you mean UNDER"),
+        *((f"price {sign} 2 > 200", "Arithmetic is not supported") for sign in "+-*/%"),
+        ("price > - 2", "not a number"),
+    ],
+)
+def test_syntax_errors_name_the_likely_mistake(text: str, advice: str) -> None:
+    with pytest.raises(TextSyntaxError, match=advice):
+        parse_text(text)
+
+
+def test_a_numeric_id_is_shown_as_a_number() -> None:
+    with pytest.raises(ExpressionError, match=r'seen 17;.*quote it: "17"'):
+        check_name(17, what="subscription id")
+
+
+def test_an_enum_constant_suggests_its_value() -> None:
+    class Colour(StrEnum):
+        RED = "red"
+
+    with pytest.raises(ExpressionError, match=r"type Colour.*`\.value`"):
+        attr("colour").equals(Colour.RED)
