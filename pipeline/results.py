@@ -34,7 +34,7 @@ def matches(result: DataFrame) -> DataFrame:
 def rejects(result: DataFrame) -> DataFrame:
     """Return what could not be matched, a row per file and reason: ``file, rows, first, reason, seen``."""
     reported = result.where(~_is_match())
-    return reported.select(F.from_json("reject", REJECT_TYPE).alias("told")).select("told.*")
+    return reported.select(F.from_json("reject", REJECT_TYPE).alias("parsed")).select("parsed.*")
 
 
 def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:

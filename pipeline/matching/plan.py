@@ -40,15 +40,15 @@ class Plan(NamedTuple):
 
     def explain(self) -> str:
         """Describe the plan and the reason for it."""
-        size, room = _mib(self.layout_bytes), _mib(self.room_bytes)
+        size, budget = _mib(self.layout_bytes), _mib(self.room_bytes)
         parts = sum(map(len, self.bundles))
         if len(self.bundles) == 1:
             return (
-                f"whole catalogue in every worker: {parts} part(s), {size}, fit a host's {room}; "
+                f"whole catalogue in every worker: {parts} part(s), {size}, fit a host's {budget}; "
                 "each event is read once"
             )
         return (
-            f"bundles of parts x events: {parts} parts, {size}, do not fit a host's {room}; "
+            f"bundles of parts x events: {parts} parts, {size}, do not fit a host's {budget}; "
             f"{len(self.bundles)} bundles, each event is read {len(self.bundles)} times"
         )
 
@@ -68,23 +68,23 @@ def choose_plan(generation: LayoutGeneration, room_bytes: int | None = None) -> 
     LimitError
         One part alone is larger than that.
     """
-    room = int(MEMORY_SHARE * psutil.virtual_memory().total) if room_bytes is None else room_bytes
+    budget = int(MEMORY_SHARE * psutil.virtual_memory().total) if room_bytes is None else room_bytes
     bundles: list[list[int]] = []
     left = 0
     for idx, part in enumerate(generation.parts):
-        if part.size_bytes > room:
+        if part.size_bytes > budget:
             raise LimitError(
                 "a part of the layout does not fit a host's memory",
                 seen=part.size_bytes,
-                limit=room,
+                limit=budget,
                 remedy="Build it in more parts (pipeline build --parts), or raise the memory budget.",
             )
         if not bundles or part.size_bytes > left:
             bundles.append([])
-            left = room
+            left = budget
         bundles[-1].append(idx)
         left -= part.size_bytes
-    return Plan(tuple(map(tuple, bundles)), generation.size_bytes, room)
+    return Plan(tuple(map(tuple, bundles)), generation.size_bytes, budget)
 
 
 class FileSlice(NamedTuple):

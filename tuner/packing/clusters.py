@@ -107,9 +107,9 @@ class BlobWriter:
 
 def _aligned_words(count: int) -> I4:
     """Allocate `count` words aligned to a cache line."""
-    room = np.empty(count + form.LINE_WORDS, np.int32)
-    first = -(room.ctypes.data // room.itemsize) % form.LINE_WORDS
-    return room[first : first + count]
+    buffer = np.empty(count + form.LINE_WORDS, np.int32)
+    first = -(buffer.ctypes.data // buffer.itemsize) % form.LINE_WORDS
+    return buffer[first : first + count]
 
 
 def pack_entries(

@@ -298,10 +298,10 @@ class Clustering:
         taken.append(np.arange(self.number_count, stop))
         self.number_count = stop
         if stop > len(self.cluster):
-            room = max(stop, len(self.cluster) * 3 // 2)
-            self.cluster = _grown(self.cluster, room, FREE)
-            self.atom = _grown(self.atom, room, NO_ATOM)
-            self.size, self.pattern = _grown(self.size, room, 0), _grown(self.pattern, room, 0)
+            capacity = max(stop, len(self.cluster) * 3 // 2)
+            self.cluster = _grown(self.cluster, capacity, FREE)
+            self.atom = _grown(self.atom, capacity, NO_ATOM)
+            self.size, self.pattern = _grown(self.size, capacity, 0), _grown(self.pattern, capacity, 0)
         return np.concatenate(taken)
 
     def _widen(self, width: int) -> None:
