@@ -20,8 +20,7 @@ from pubsub_cluster.protocol.batch import RawBatch, decode_payload, payload_from
 from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
 from pubsub_cluster.tuner.multicast.grid import Grid
 from pubsub_cluster.tuner.multicast.groups import CellTotals, Interests, cell_totals, pack_bits
-from pubsub_cluster.tuner.multicast.interest import owner_cells, rectangle_cells
-from pubsub_cluster.tuner.multicast.owner_shares import OwnerPartition
+from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells, rectangle_cells
 
 REFUSED = -2
 """Pseudo-cell for refused events; `tuner.multicast.grid.OUTSIDE` is the one for events outside the grid."""

@@ -30,8 +30,7 @@ from pubsub_cluster.tuner.multicast.groups import (
     Interests,
     form_groups,
 )
-from pubsub_cluster.tuner.multicast.interest import owner_cells
-from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
+from pubsub_cluster.tuner.multicast.interest import OwnerSet, owner_cells
 
 EVENTS_MIN = 64
 """Minimum number of sampled events for forming groups."""

@@ -26,8 +26,7 @@ from pubsub_cluster.tuner.multicast.grid import (
     dimension_of_sample,
     make_grid,
 )
-from pubsub_cluster.tuner.multicast.interest import Literals
-from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
+from pubsub_cluster.tuner.multicast.interest import Literals, OwnerSet
 from pubsub_cluster.tuner.statistics.event_rows import pick_events
 
 STEPS = (2, 4, 8, 16, 32, 64)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -24,11 +24,52 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.tuner.model.source import Clauses, Source, collect_source, gather
 from pubsub_cluster.tuner.multicast.grid import Bools, Dimension, Grid, as_float, is_exact
-from pubsub_cluster.tuner.multicast.owner_shares import ALL_OWNERS, Share
 
 BLOCK_CLAUSES = 1 << 16
 BLOCK_WORDS = 1 << 22
 """Words of the boxes that are spread over the grid at a time: 32 MiB."""
+
+
+class OwnerPartition(NamedTuple):
+    """The owners with ``owner % of == number``."""
+
+    number: int = 0
+    of: int = 1
+
+    def has(self, owner: I4) -> Bools:
+        """Return which owners are in the partition; -1 (no owner) never is."""
+        found: Bools = (owner >= 0) & (owner % self.of == self.number)
+        return found
+
+
+class OwnerSet(NamedTuple):
+    """An explicit set of owners.
+
+    Attributes
+    ----------
+    is_chosen : bool[owners + 1]
+        Indexed by owner; the last item, for -1 (no owner), is False.
+    """
+
+    is_chosen: Bools
+
+    @classmethod
+    def of(cls, owners: I4, owner_count: int) -> OwnerSet:
+        """Return the set of `owners` out of `owner_count`."""
+        is_chosen = np.zeros(owner_count + 1, np.bool_)
+        is_chosen[owners] = True
+        return cls(is_chosen)
+
+    def has(self, owner: I4) -> Bools:
+        """Return which owners are in the set; -1 (no owner) never is."""
+        found: Bools = self.is_chosen[owner]
+        return found
+
+
+Share: TypeAlias = OwnerPartition | OwnerSet
+
+
+ALL_OWNERS = OwnerPartition()
 
 
 class OwnerCells(NamedTuple):

@@ -8,6 +8,8 @@ that needs no space counts as infinite; ties go to the larger benefit. Extension
 * Evaluation is lazy. Benefits only fall as tables are added, so the head of the queue is re-evaluated and
   taken if it is still the best (or nearly, if GA is large).
 * Tables made redundant by later ones are removed, and the search repeats.
+
+Sizes model the layout's hash areas, cluster headers, residual columns and targets.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -23,6 +26,7 @@ from pubsub_cluster.tuner.model.configuration import (
     BY_LABEL,
     EMPTY_CONFIGURATION,
     SCHEMA_ATTRIBUTES_MAX,
+    Bools,
     Configuration,
     Problem,
     TableSchema,
@@ -30,14 +34,7 @@ from pubsub_cluster.tuner.model.configuration import (
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.model.slices import choose_slices
 from pubsub_cluster.tuner.planner.assignment import SAMPLE_CLAUSES, ClauseSample, model_table, sample_clauses
-from pubsub_cluster.tuner.planner.cost import checking_of, fit_table, schema_rows, table_cost
-from pubsub_cluster.tuner.planner.valuation import (
-    WORD_BYTES,
-    ChosenTable,
-    TableValue,
-    all_groups,
-    table_bytes,
-)
+from pubsub_cluster.tuner.planner.cost import Fit, TableModel, checking_of, fit_table, schema_rows, table_cost
 
 GROUPS_MAX = 1_000
 """GA is taken whole up to this many sets of ways."""
@@ -55,6 +52,82 @@ TABLES_MAX = 1_024
 ROUNDS_MAX = 3
 SPACE_WEIGHT = 0.5
 """Weight of space (beta) in the number of slices where space is bounded."""
+HASH_ENTRY_BYTES, LOAD_MAX, HEADER_BYTES, WORD_BYTES = 16.0, 0.8, 8.0, 4.0
+DIRECT_ENTRIES_PER_HASH_ENTRY = 16.0
+"""As in `tuner.model.tables`."""
+
+
+class ChosenTable(NamedTuple):
+    """A table of the configuration, as seen on the sample.
+
+    Attributes
+    ----------
+    schema : TableSchema
+    model : TableModel
+    fit : Fit
+    cost : float64[m]
+        nu * checking of each clause of the fit.
+    """
+
+    schema: TableSchema
+    model: TableModel
+    fit: Fit
+    cost: F8
+
+
+class TableValue(NamedTuple):
+    """Benefit (nanoseconds per event) and added bytes of a table."""
+
+    benefit: float
+    added_bytes: float
+
+    @property
+    def per_space(self) -> float:
+        """Benefit per byte: 0 without benefit, infinite if no space is added (RR-4089, section 3.2.2)."""
+        if self.benefit <= 0.0:
+            return 0.0
+        return np.inf if self.added_bytes <= 0.0 else self.benefit / self.added_bytes
+
+
+def all_groups(can: Bools, count_max: int, size_max: int) -> list[tuple[int, ...]] | None:
+    """Return GA: all sets of up to `size_max` rows that some clause has together; None when too many.
+
+    Parameters
+    ----------
+    can : bool[W, n]
+        Which clause has which way.
+    """
+    packed = np.ascontiguousarray(np.packbits(can, axis=0).T)
+    if not packed.size:
+        return []
+    kinds = np.unique(packed.view(np.dtype((np.void, packed.shape[1]))).reshape(-1))
+    if len(kinds) > count_max:
+        return None
+    groups: set[tuple[int, ...]] = set()
+    bits = kinds.view(np.uint8).reshape(len(kinds), -1)
+    for kind in np.unpackbits(bits, axis=1, count=len(can)):
+        rows = np.flatnonzero(kind).tolist()
+        if len(rows) > count_max.bit_length():
+            return None
+        for size in range(1, min(len(rows), size_max) + 1):
+            groups.update(itertools.combinations(rows, size))
+        if len(groups) > count_max:
+            return None
+    return sorted(groups)
+
+
+def table_bytes(entry_count: float, key_count: float, radix: float) -> float:
+    """Return the bytes of a table's area and of its clusters' headers.
+
+    The area is a position for every key there could be, or a hash of the keys there are
+    (`tuner.model.tables`).
+    """
+    if entry_count <= 0.0:
+        return 0.0
+    keys = max(-key_count * float(np.expm1(-entry_count / key_count)), 1.0)
+    capacity = 2.0 ** max(float(np.ceil(np.log2(keys / LOAD_MAX))), 1.0)
+    is_direct = radix <= DIRECT_ENTRIES_PER_HASH_ENTRY * capacity
+    return (WORD_BYTES * radix if is_direct else HASH_ENTRY_BYTES * capacity) + HEADER_BYTES * keys
 
 
 def choose_configuration(

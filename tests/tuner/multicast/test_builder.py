@@ -32,8 +32,7 @@ from pubsub_cluster.tuner.multicast.builder import (
 from pubsub_cluster.tuner.multicast.grid import OUTSIDE, Dimension, Grid, make_grid
 from pubsub_cluster.tuner.multicast.grid_choice import choose_grid
 from pubsub_cluster.tuner.multicast.groups import CATCH_ALL, GroupOptions
-from pubsub_cluster.tuner.multicast.interest import owner_cells
-from pubsub_cluster.tuner.multicast.owner_shares import OwnerSet
+from pubsub_cluster.tuner.multicast.interest import OwnerSet, owner_cells
 from tests.support.matching_cases import raw_batch
 from tests.support.owned_catalogue import owned_catalogue
 

@@ -29,8 +29,7 @@ from pubsub_cluster.tuner.multicast.groups import (
     form_groups,
     keep_cells,
 )
-from pubsub_cluster.tuner.multicast.interest import owner_cells
-from pubsub_cluster.tuner.multicast.owner_shares import OwnerPartition
+from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells
 from tests.support.matching_cases import raw_batch
 from tests.support.owned_catalogue import owned_catalogue
 from tests.support.strategies import NAMES, cases
