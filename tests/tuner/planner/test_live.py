@@ -271,7 +271,7 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
     before = LiveTables()
     parts = {
         "live": before,
-        "events": SimpleNamespace(decoded=lambda: None),
+        "events": SimpleNamespace(decoded=lambda *_: None),
         "setup": SimpleNamespace(partition_count=1),
     }
     for name, part in parts.items():
