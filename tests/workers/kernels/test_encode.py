@@ -201,6 +201,29 @@ def test_entries(events: list[list[tuple[int, int, int]]], attribute_of: list[in
     assert results[0] == results[1]
 
 
+def test_entries_in_any_order_around_the_mask_width() -> None:
+    rng = np.random.default_rng(1)
+    events = [
+        rng.choice(width, size, replace=repeats)
+        for width in (63, 64, 65, 130)
+        for size in (0, 1, 5, 30, width)
+        for repeats in (False, True)
+    ]
+    events += [np.array([highest, 3, 1]) for highest in (63, 64)]
+    first, name = np.cumsum([0, *map(len, events)]), np.concatenate(events).astype(np.int32)
+    truth, attribute_of = rng.integers(0, 2, len(name)), np.arange(130, dtype=np.int32)
+    attribute_of[7] = -1
+    kind = np.full(len(name), encode.KIND_BOOLEAN, np.int8)  # booleans need no code space
+    values = tuple(map(frozen, (name, kind, truth, np.zeros(len(name)), truth, np.zeros(0, np.uint8))))
+    ends, lookup = (frozen(first[:-1]), frozen(first[1:])), build_lookup(spaces_of([0]))
+    results = []
+    for run in (reference, encode):
+        start, out = np.zeros_like(first), np.zeros((2, len(name)), np.int32)
+        run.encode_entries(ends, values, frozen(attribute_of), lookup, start, tuple(out))
+        results.append([start.tolist(), out[:, : start[-1]].tolist()])
+    assert results[0] == results[1]
+
+
 def payload_of(
     kinds: list[int], event_count: int, draw: st.DataObject
 ) -> tuple[np.ndarray, np.ndarray, list[list[float]]]:

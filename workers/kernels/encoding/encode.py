@@ -16,9 +16,11 @@ from pubsub_cluster.shm.index.code_space import FALSE_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import number_label, text_label
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER
+from pubsub_cluster.workers.kernels.tables import Index
 
 # Gaps of Shell's sort (Ciura, extended): most events have few entries, but arrays may have a million.
 _GAPS = (227011, 44842, 8858, 1750, 701, 301, 132, 57, 23, 10, 4, 1)
+_MASK_BITS = 64
 
 
 @kernel
@@ -156,6 +158,29 @@ def sort_event(attribute: Any, label: Any, first: Any, stop: Any) -> Any:
     return kept
 
 
+@leaf
+def _count_ones(word: Any) -> Any:
+    """Return the number of set bits of a uint64 (population count)."""
+    pairs = np.uint64(0x3333333333333333)
+    word -= (word >> np.uint64(1)) & np.uint64(0x5555555555555555)
+    word = (word & pairs) + ((word >> np.uint64(2)) & pairs)
+    word = (word + (word >> np.uint64(4))) & np.uint64(0x0F0F0F0F0F0F0F0F)
+    return np.int64((word * np.uint64(0x0101010101010101)) >> np.uint64(56))
+
+
+@leaf
+def _attribute_mask(name: Any, attribute_of: Any, first: Any, stop: Any) -> Any:
+    """Return the attributes of the entries [first, stop) as bits; 0 if one repeats or does not fit."""
+    mask = np.uint64(0)
+    for at in range(first, stop):
+        attribute = attribute_of[Index(name[Index(at)])]
+        if attribute >= 0:
+            if attribute >= _MASK_BITS or (mask >> np.uint64(attribute)) & np.uint64(1):
+                return np.uint64(0)
+            mask |= np.uint64(1) << np.uint64(attribute)
+    return mask
+
+
 @kernel
 def encode_entries(
     events: Any, values: Any, attribute_of: Any, lookup: Any, entry_start: Any, out: Any
@@ -176,9 +201,11 @@ def encode_entries(
     out_attribute, out_label = out
     to = np.int64(0)
     for event in range(first.shape[0]):
-        entry_start[event] = to
-        for at in range(first[event], stop[event]):
-            attribute = attribute_of[name[at]]
+        entry_start[event] = start = to
+        # An entry's sorted position is the number of lower bits in the mask, so most events need no sort.
+        mask = _attribute_mask(name, attribute_of, first[event], stop[event])
+        for at in range(Index(first[event]), Index(stop[event])):
+            attribute = attribute_of[Index(name[at])]
             if attribute < 0:
                 continue
             if kind[at] == KIND_NUMBER:
@@ -187,8 +214,12 @@ def encode_entries(
                 label = np.int64(FALSE_LABEL + (1 if whole[at] else 0))
             else:
                 label = text_label(lookup.texts, np.int64(attribute), data, whole[at], text_stop[at])
-            out_attribute[to] = attribute
-            out_label[to] = label
+            place = to
+            if mask:
+                place = start + _count_ones(mask & ((np.uint64(1) << np.uint64(attribute)) - np.uint64(1)))
+            out_attribute[Index(place)] = attribute
+            out_label[Index(place)] = label
             to += 1
-        to = sort_event(out_attribute, out_label, entry_start[event], to)
+        if not mask:
+            to = sort_event(out_attribute, out_label, start, to)
     entry_start[first.shape[0]] = to
