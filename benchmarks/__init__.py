@@ -1,1 +1,5 @@
-"""Named workloads, rival matchers and the measurements that the documents quote."""
+"""Workloads, baselines and the benchmarks behind the documented figures.
+
+Start with `runner`, which implements ``pubsub-cluster bench``, and `measure` for the timing method.
+`reproductions` has the papers' experiments and `peers` the comparison with other libraries.
+"""

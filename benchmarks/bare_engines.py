@@ -1,4 +1,4 @@
-"""Engines with nothing around them: processes that match the same batches at the same time."""
+"""Standalone engines matching the same batches in parallel: the baseline for Spark jobs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SEND_CHECKSUMS = "checksums"
 
 
 class BareEngines:
-    """So many processes, each of which matches all batches when it is asked to.
+    """A pool of processes that each match all batches on request.
 
     Parameters
     ----------

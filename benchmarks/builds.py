@@ -1,10 +1,9 @@
-"""What a layout costs to build after some subscriptions have changed.
+"""Measure the CPU time of rebuilding a layout after some subscriptions have changed.
 
     python -m pubsub_cluster.benchmarks.builds [--subscriptions 1000000] [--rounds 5] [--keep]
 
-In a catalogue in private memory some subscriptions are replaced by others between two layouts. The time is
-CPU time. Tables are kept and followed by the dynamic algorithm, as the tuner does (`tuner.planner.live`).
-Every layout answers a batch, and is compared with brute force.
+Subscriptions of an in-memory catalogue are replaced between builds. The dynamic algorithm maintains the
+tables, as in the tuner (`tuner.planner.live`). Each layout is checked against brute force on one batch.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ SAMPLED, CHECKED = 4_000, 8
 
 
 class Changing:
-    """A catalogue of which any subscriptions go and others come."""
+    """A catalogue in which subscriptions are replaced between builds."""
 
     def __init__(self, rules: Rules, subscriptions: int, seed: int) -> None:
         self._rules = rules

@@ -1,4 +1,4 @@
-"""Clients that change the catalogue while something else is measured, each in a process of its own."""
+"""Background client processes that change the catalogue during a measurement."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SINGLES_PER_SECOND = 20
 
 
 class Changer(NamedTuple):
-    """What a client that changes the catalogue does.
+    """The settings of one background client.
 
     Attributes
     ----------
@@ -109,7 +109,7 @@ def raise_first(results: list[Any]) -> None:
 
 
 class Changers:
-    """Processes that change the catalogue when they are told to."""
+    """Controls the background client processes."""
 
     def __init__(self, tasks: list[Changer]) -> None:
         self._tasks = tasks

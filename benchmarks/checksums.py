@@ -1,6 +1,7 @@
-"""One checksum per event that says which subscriptions matched, in whatever order they were found.
+"""An order-independent checksum of each event's matches.
 
-It is the wrapping sum of a mark per subscription. The low 24 bits count the matches; the other 40 hash them.
+It is the wrapping sum of one 64-bit value per subscription. The low 24 bits count the matches and the other
+40 hash them.
 """
 
 from __future__ import annotations

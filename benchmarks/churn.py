@@ -1,15 +1,15 @@
-"""A catalogue that changes while it matches: bulk load, insertions and removals at a rate, single changes.
+"""Measure bulk loading, and matching while subscriptions are added and removed.
 
     python -m pubsub_cluster.benchmarks.churn [--subscriptions 1000000] [--rate 20500] [--keep]
 
-Everything goes through real clients of a real cluster with two workers. The base is loaded from a file by
-``pubsub-cluster load`` and timed until a generation holds it. Then the same batches are published at full
-speed in turns without and with other clients that insert and remove subscriptions, durably, at a rate
-(medians of the turns count); and on a schedule, at half of the quiet rate: while one client changes many
-and another one makes single subscriptions, while single ones are all that changes (with the disk's own time
-as the control, `benchmarks.disk`), and during swaps, folds and resizes (`benchmarks.pauses`). In every
-answer the matches of the base are compared with the right ones, and those of what changes are bounded by
-all that might have been there. ``--keep`` puts the figures into ``benchmarks/results/churn.csv``.
+Uses real clients and a two-worker cluster. The base catalogue is loaded with ``pubsub-cluster load`` and
+timed until it is indexed. Throughput is the median of alternating passes with and without durable changes
+at a fixed rate. Latency is measured at half the undisturbed throughput: under bulk and single changes,
+under single changes alone (with `benchmarks.disk` as the control), and during swaps, delta merges and
+resizes (`benchmarks.pauses`).
+
+Every reply is checked: exactly for the base catalogue, and against an upper bound for the changing
+subscriptions. ``--keep`` records the results in ``benchmarks/results/churn.csv``.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ SPREAD_OF = {
 
 
 class Publisher:
-    """Publishes the same batches and compares the answers.
+    """Publishes a fixed list of batches and verifies the replies.
 
     Parameters
     ----------

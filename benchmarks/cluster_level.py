@@ -1,9 +1,8 @@
-"""The whole cluster through a client: typed columns in batches, single events, memory of everything.
+"""Measure a cluster through a client: batch throughput, single-event latency and total memory.
 
-The subscriptions go in as they would from an application, durably, as JSON expressions; then a generation
-is asked for that holds them all. Publishing at full speed takes turns with as many kernels at once as there
-are workers, and the ratio is taken per turn. Single events are sent on a schedule; their latency counts from
-the moment at which they should have been sent.
+Subscriptions are added durably as JSON expressions and then indexed. Publishing alternates with one bare
+kernel per worker, and the ratio is taken per round. Single events follow a fixed schedule, and latency
+counts from the scheduled time to avoid coordinated omission.
 """
 
 from __future__ import annotations
@@ -77,7 +76,7 @@ def atom(rules: Rules, predicate: int) -> dict[str, Any]:
 
 
 class ClusterRun:
-    """Batches of columns through a client, replies returned."""
+    """Publishes column batches through a client and collects the replies."""
 
     def __init__(self, client: Any, batches: list[Events]) -> None:
         self._client = client
@@ -90,7 +89,7 @@ class ClusterRun:
 
 
 class SinglesRun:
-    """Single events through a client, many on their way."""
+    """Publishes single events through a client, with many in flight."""
 
     def __init__(self, client: Any, events: Events) -> None:
         self._client = client

@@ -1,10 +1,9 @@
-"""What choosing the tables from a sample of the clauses costs, against choosing them from all.
+"""Compare choosing tables from a sample of the clauses with choosing them from all.
 
     python -m pubsub_cluster.benchmarks.configuration_sample [--subscriptions 1000000] [--largest 6000000]
 
-Writes ``benchmarks/results/configuration.csv``: seconds of both choices, and the model's cost per event, on
-all clauses, of the sample's tables by that of the full choice's; and how long a configuration of the largest
-catalogue takes, all of it. RR-4089, section 3.2.3.
+Writes ``benchmarks/results/configuration.csv``: both planning times, the ratio of their modelled costs per
+event over all clauses, and the total planning time for the largest catalogue. See RR-4089 section 3.2.3.
 """
 
 from __future__ import annotations

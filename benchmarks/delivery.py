@@ -1,12 +1,11 @@
-"""What groups save: STOCK for 100,000 subscriptions of 1,000 receivers, all of whom listen.
+"""Measure the savings from multicast groups on STOCK: 100,000 subscriptions, 1,000 listeners.
 
     python -m pubsub_cluster.benchmarks.delivery [--offline] [--keep]
 
-The tuner forms groups from the catalogue and 2,048 sampled events; the distribution method then decides on
-other events, of which brute force says who is interested. *Messages* are notifications sent alone and
-records sent to groups, as a share of what unicast alone would send; *wasted* are receipts by members who are
-not interested, as a share of all receipts. First without a cluster, for all mixtures of the workload, some
-numbers of groups and thresholds, and for interests so narrow that groups save little; then in a cluster.
+The tuner forms groups from the catalogue and 2,048 sampled events. Delivery is evaluated on other events,
+whose receivers are found by brute force. *Messages* are unicast plus multicast messages, relative to pure
+unicast. *Wasted* is the fraction of receipts by uninterested members. An offline sweep over event mixtures,
+group counts, thresholds and narrow interests runs first, then a real cluster.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ TARGETS = {"messages, of unicast's": "<= 35", "receipts wasted, of all": "<= 30"
 
 
 class Heard(NamedTuple):
-    """Who is interested in some events: bool[events, receivers]."""
+    """The receivers interested in each event: bool[events, receivers]."""
 
     is_interested: npt.NDArray[np.bool_]
 
@@ -115,7 +114,7 @@ def interested(stock: Stock, first: int, count: int) -> Heard:
 
 
 class Groups(NamedTuple):
-    """What the tuner made, by receivers' numbers."""
+    """The tuner's multicast groups, by receiver number."""
 
     built: BuiltGroups
     members: Members
@@ -141,7 +140,7 @@ def groups_of(stock: Stock, options: GroupOptions) -> Groups:
 
 
 class Account(NamedTuple):
-    """What decisions came to, by group: int64[n].
+    """Message counts per group.
 
     Attributes
     ----------
@@ -173,7 +172,7 @@ def account(told: NotificationBatch, members: Members, way: I4) -> Account:
 
 
 class Outcome(NamedTuple):
-    """Shares, as the targets have them."""
+    """Message and waste ratios of one configuration."""
 
     messages: float
     wasted: float

@@ -1,7 +1,6 @@
-"""Delivery of STOCK in a real cluster: processes listen for all receivers, groups are formed, events go out.
+"""Measure multicast delivery of STOCK in a real cluster.
 
-What was sent and received comes from the cluster's own counters; that every listener was told exactly what
-brute force says, from the processes that listen.
+Traffic comes from the cluster's counters. The listeners' notifications are checked against brute force.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ SETTLED_S = 4.0
 
 
 class Delivered(NamedTuple):
-    """What some events came to.
+    """Delivery counts for a set of events.
 
     Attributes
     ----------
@@ -72,7 +71,7 @@ class Delivered(NamedTuple):
 
 
 class Part(NamedTuple):
-    """What one process listens for."""
+    """The owners assigned to one listener process."""
 
     data_dir: str
     owners: list[str]

@@ -1,8 +1,7 @@
-"""What the disk takes to make a page durable: the control of whatever is said about durable changes.
+"""Measure raw disk sync latency, as the control for benchmarks of durable changes.
 
-A change is acknowledged when the disk has it, and the disk of a virtual machine may hold everybody up for a
-tenth of a second, whoever wrote what. So a process overwrites a page of a file of its own in the same folder
-and synchronises it, which is what a commit of the change table costs at least: its log is overwritten, too.
+A virtual machine's disk can stall every writer for 100 ms. A separate process therefore overwrites and
+syncs one page in the same folder, which is the minimum cost of a commit to the change log.
 """
 
 from __future__ import annotations
@@ -23,13 +22,7 @@ JOIN_S = 10.0
 
 
 class Disk:
-    """The process that writes.
-
-    Parameters
-    ----------
-    pipe : Connection
-        To it.
-    """
+    """Controls the probe process through `pipe`."""
 
     def __init__(self, pipe: Connection) -> None:
         self._pipe = pipe

@@ -2,14 +2,14 @@
 
     python -m pubsub_cluster.benchmarks.drift [--only DRIFT-SKEW] [--subscriptions 300000]
 
-*Dynamic*: the tables that `tuner.planner.dynamic` arrives at, fed with every insertion and removal and run
-every `--tick` simulated seconds. *No change*: the tables that were best at the start. *Rebuilt*: the greedy's
-choice from scratch at every hour. At every simulated hour the production builder builds a layout of what is
-alive with each of the three, and the kernel matches the same events in all of them, in turn; the first events
-are checked against brute force, and every pass against the first. Writes ``benchmarks/results/drift.csv``.
+Compares three ways to choose tables. *Dynamic* runs `tuner.planner.dynamic` every `--tick` simulated
+seconds. *No change* keeps the initial tables. *Rebuilt* reruns the greedy algorithm hourly. Each simulated
+hour, the production builder builds all three layouts and the kernel matches the same events in each,
+interleaved. The first events are checked against brute force, and every pass against the first. Writes
+``benchmarks/results/drift.csv``.
 
-Throughput is that of the report: events in what is left of a second when its insertions, removals and the
-maintenance are done, at the rate of a catalogue of this size. With 3 million it takes an hour.
+As in the report, throughput is the number of events that fit in a second after its insertions, removals and
+maintenance. A run with 3 million subscriptions takes an hour.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ Tables = set[tuple[int, ...]]
 
 
 class Hour(NamedTuple):
-    """What was measured at a simulated hour.
+    """The measurements of one simulated hour.
 
     Attributes
     ----------
@@ -144,7 +144,7 @@ def chances(sample: Events) -> Any:
 
 
 class Moment:
-    """What is alive at a moment, in a catalogue of its own.
+    """A separate catalogue of the subscriptions that are live at one point in time.
 
     Parameters
     ----------

@@ -1,13 +1,11 @@
-"""Fan-out: one event to all of many receivers on this host, by each way that notifications can come.
+"""Measure the fan-out of one event to many local receivers, for each delivery transport.
 
     python -m pubsub_cluster.benchmarks.fan_out [--receivers N] [--processes P ...] [--rounds R] [--keep]
 
-A receiver is an owner that is listened to; some processes listen for them all. An event is published alone,
-and the next one when the last receiver has the one before. Ways take turns, round by round; in each round one
-is used by everybody. With nobody listening, the same events tell what matching them costs the coordinator:
-what it takes beyond that is the sender's part. In further rounds one more process listens for a few more
-owners and is stopped while the others go on: they are timed with and without it, in turn. Let go at the end,
-it must have every notification, or be told how many it has not.
+A few processes listen for all owners. Each event is published once the previous one has reached every
+receiver, and transports alternate between rounds. The sender's cost is the coordinator's CPU time minus
+that of a run without listeners. Further rounds compare timings with and without a suspended listener. When
+resumed, it must receive every notification or a count of those dropped.
 """
 
 from __future__ import annotations
@@ -49,7 +47,7 @@ LATENCY_TARGET_MS, CPU_SHARE_TARGET, STALLED_TARGET = 5.0, 0.1, 1.1
 
 
 class Part(NamedTuple):
-    """What one process listens for.
+    """The owners assigned to one listener process.
 
     Attributes
     ----------
@@ -62,7 +60,7 @@ class Part(NamedTuple):
 
 
 class Heard:
-    """Counts what the owners of a process were told, and says when an event has reached them all."""
+    """Counts a process's notifications and signals when an event has reached all its owners."""
 
     def __init__(self, owners: int, pipe: Connection) -> None:
         self._owners = owners
@@ -123,7 +121,7 @@ def receivers(parts: Sequence[Part]) -> Iterator[list[tuple[int, Connection]]]:
 
 
 class Round(NamedTuple):
-    """What some events took.
+    """The timings of one round.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""What a Python worker does before and in its first task, in a process of its own.
+"""Measure the startup and first task of a Spark Python worker, in a fresh process.
 
     python -m pubsub_cluster.benchmarks.first_task LAYOUT FILE
 

@@ -1,4 +1,4 @@
-"""Freeze the number of matches of workloads, found by a matcher that shares no code with the product's.
+"""Record a workload's expected match count, using an independent matcher.
 
     python -m pubsub_cluster.benchmarks.freeze W0 100000 20000
 

@@ -1,4 +1,4 @@
-"""One workload at kernel and engine level, quickly: for whoever works on the kernels.
+"""A quick benchmark of one workload at kernel and engine level, for kernel development.
 
     python -m pubsub_cluster.benchmarks.kernel --subscriptions 1000000 [--workload w0] [--engine]
 

@@ -1,8 +1,8 @@
-"""The product under measurement, at its three levels.
+"""Timed runs of the product at kernel and engine level.
 
-Kernel: labels in, layout rows out. Engine: a payload of columns or JSON in, catalogue rows out, encoding
-included. Cluster: see `benchmarks.cluster_level`. Every layout is what the production tuner chose and the
-production builder built. Every timed pass is checked for which subscriptions each event matched.
+The kernel level maps labels to layout rows. The engine level maps a column or JSON payload to catalogue
+rows, including encoding. See `benchmarks.cluster_level` for the cluster level. Layouts come from the
+production tuner and builder, and every timed pass verifies each event's matches.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ WIDE = Limits(
 
 
 class Loaded(NamedTuple):
-    """A catalogue in private memory with the layout that the tuner built of it.
+    """An in-memory catalogue with its layout.
 
     Attributes
     ----------
@@ -147,7 +147,7 @@ class KernelRun:
 
 
 class PayloadRun:
-    """Payloads as a publisher sends them in, catalogue rows out: columns or JSON, encoding included.
+    """Matches column or JSON payloads to catalogue rows, including encoding.
 
     Parameters
     ----------
@@ -179,10 +179,10 @@ class PayloadRun:
 
 
 class KernelsAtOnce:
-    """Kernels that match the same batches at the same time: one in this process, each other in a fork of it.
+    """Runs the same batches through several kernels in parallel, in forked processes.
 
-    A cluster of so many workers is compared with them: cores share caches and memory, so that two kernels do
-    not match twice as many events as one.
+    This is the baseline for a cluster with as many workers. Cores share caches and memory bandwidth, so a
+    single kernel's rate cannot simply be multiplied.
 
     Parameters
     ----------

@@ -1,7 +1,7 @@
-"""Timing: passes that check their answer, interleaved, with their spread.
+"""Interleaved, verified timing.
 
-A *run* matches a fixed list of events. Runs that are compared take turns in one process (A B A B), so that a
-slow moment of the machine affects both. A ratio is taken within each turn; its median and range are reported.
+A *run* matches a fixed list of events. Compared runs alternate in one process (A B A B), so that machine
+noise affects both. Ratios are taken within each round and reported as median and range.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _STATUS, _CLEAR_REFS = Path("/proc/self/status"), Path("/proc/self/clear_refs")
 
 
 class PeakMemory:
-    """The most resident memory that a block of work took beyond what there was before.
+    """Measures the peak increase in resident memory during a block.
 
-    The kernel keeps the mark, so nothing is sampled and the work is not slowed down. What earlier work has
-    freed goes back to the system first, or the block would seem to need less.
+    It reads the operating system's high-water mark, so there is no sampling overhead. Freed memory is
+    released first, because reusing it would hide allocations.
 
     Attributes
     ----------

@@ -1,10 +1,10 @@
-"""Memory of everything: what a cluster of millions of subscriptions occupies beside an empty one's.
+"""Measure the total memory of a large cluster, relative to an empty one.
 
     python -m pubsub_cluster.benchmarks.memory [--workload W0] [--subscriptions 6000000] [--json | --keep]
 
-Millions of subscriptions take long through a client, so they are written into the change table, as the
-coordinator would, and a cluster starts from it. It sees events, builds the generation that holds everything,
-answers more events, and is then measured. ``--keep`` puts the figure into ``benchmarks/results/engine.csv``.
+To save time, subscriptions are written directly to the change log before the cluster starts. Memory is
+measured after it has sampled events, indexed everything and matched more events. ``--keep`` records the
+result in ``benchmarks/results/engine.csv``.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
-"""The longest that a client waits for a batch while the cluster changes itself.
+"""Measure worst-case batch latency during cluster maintenance.
 
-Batches are published on a schedule while another client has the cluster swap generations, fold changes into
-one, begin an epoch, grow or shrink, one of these at a time; nothing else goes on. The rate is half of what
-that cluster does at full speed just before, or of what it will do when it is resized, where that is less:
-two shards are for latency, and do less than two replicas. A batch's time counts from the moment at which it
-was to be sent. Two controls: the longest while nothing happens, and how long the machine itself stood still
-meanwhile (`benchmarks.standstill`).
+Batches are published on a schedule while another client triggers one operation at a time: a layout swap,
+delta merge, new epoch or resize. The rate is half the peak throughput, taking the slower configuration for
+a resize. Latency counts from the scheduled send time. The controls are the worst latency without
+maintenance, and stalls of the machine itself (`benchmarks.standstill`).
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ TARGET = "<= 50"
 
 
 class Punctual(Protocol):
-    """Whoever publishes; `churn.Publisher` does."""
+    """Publishes batches on a schedule; implemented by `churn.Publisher`."""
 
     def full_speed(self, seconds: float) -> tuple[float, float]: ...
 
@@ -44,15 +42,7 @@ class Punctual(Protocol):
 
 
 class Pauses(NamedTuple):
-    """What was seen while something happened.
-
-    Attributes
-    ----------
-    took_us : int64[n]
-        Of every batch.
-    stood_still_s : float
-        The longest that the machine did.
-    """
+    """The batch latencies and the longest machine stall during one operation."""
 
     took_us: I8
     stood_still_s: float
@@ -79,15 +69,7 @@ def _epoch(client: Client, made: list[Any]) -> None:
 
 
 class Happening(NamedTuple):
-    """What happens.
-
-    Attributes
-    ----------
-    does : callable
-        Has it happen; returns when it has.
-    shape : tuple of (int, int), optional
-        Shards and replicas afterwards, if others than before.
-    """
+    """A maintenance operation: `does` runs it to completion; `shape` is the new (shards, replicas)."""
 
     does: Callable[[Client, list[Any]], None]
     shape: tuple[int, int] | None = None
@@ -210,7 +192,7 @@ def _speeds(client: Client, publisher: Punctual) -> dict[tuple[int, int], float]
 
 
 class _Course:
-    """Start something a little after the first batch; there are batches until a little after its end."""
+    """Starts an operation shortly after the first batch, and stops publishing shortly after it ends."""
 
     def __init__(self, name: str, pipe: Any) -> None:
         self._name, self._pipe = name, pipe

@@ -2,10 +2,10 @@
 
     python -m pubsub_cluster.benchmarks.pipeline --work FOLDER [--subscriptions 1000000] [--keep]
 
-The layout and the events are made once and kept in the folder. Bare engines, in as many processes as there
-are cores, match encoded batches; then Spark matches the files, and the same events as a DataFrame, in turns.
-Every job's number of matches is compared with that of one engine over all events, and that engine with brute
-force on the first events. The session's start is not timed; what a first task costs is told apart.
+The layout and events are cached in the work folder. Three runs alternate: one bare engine per core on
+encoded batches, Spark on the files, and Spark on a DataFrame. Each job's match count is checked against a
+single engine, and that engine against brute force on the first events. Session startup is excluded, and the
+first task's cost is reported separately.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ def mapped_share(path: Path, size_bytes: int) -> tuple[float, int]:
 
 
 class Jobs:
-    """What is timed, each with its answer checked."""
+    """The timed jobs; each verifies its result."""
 
     def __init__(self, session: Any, work: Path, layout: Path, expected: I8) -> None:
         self._session, self._work, self._layout, self._expected = session, work, layout, expected

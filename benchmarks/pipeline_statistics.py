@@ -1,9 +1,8 @@
-"""How long counting the events of W0 takes on Spark, Parquet files to statistics, the session's start apart.
+"""Time the Spark statistics job on W0 events, excluding session startup.
 
     python -m pubsub_cluster.benchmarks.pipeline_statistics --work FOLDER [--events 5000000] [--cores 2]
 
-The events are drawn into Parquet files once and kept in the folder. Every count is compared with NumPy's over
-the events themselves, drawn anew.
+The Parquet files are cached in the work folder. Every count is checked against NumPy on regenerated events.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
-"""What is left after rounds of inserting and removing: memory of everything, round by round.
+"""Check that a cluster reclaims memory over rounds of inserting and removing subscriptions.
 
     python -m pubsub_cluster.benchmarks.reclaim [--subscriptions 1000000] [--rounds 10] [--keep]
 
-A cluster makes some subscriptions and one round like those to come, so that what any use leaves behind
-(kernels, buffers of the allocator) is there before the start is measured. Then come the rounds: all are
-inserted, a generation holds them, events are answered, all are removed, and the cluster comes to rest.
-``--keep`` puts the figures into ``benchmarks/results/reclaim.csv``.
+A warm-up round loads the kernels and allocator buffers before the baseline is taken. Each round inserts and
+indexes all subscriptions, matches events, removes the subscriptions and waits until the cluster is idle.
+``--keep`` records the results in ``benchmarks/results/reclaim.csv``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Where figures come from and where they go: one CSV per benchmark, one line per figure.
+"""Record results in one CSV per benchmark, with one row per figure.
 
-A line names the figure, its value and unit, and what it was measured on: commit, date, CPU, cores, versions,
-seed. Documents are generated from these lines (`benchmarks/figures.py`); nothing is typed by hand.
+A row has the name, value and unit, plus commit, date, CPU, cores, versions and seed.
+`benchmarks/figures.py` generates the documentation's tables from these rows.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Figure(NamedTuple):
     value : float
     unit : str
     target : str
-        As the issue states it; empty where there is none.
+        Performance goal; empty if there is none.
     spread : str
         How far repeats lay apart; empty for a single run.
     seed : int or None

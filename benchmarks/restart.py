@@ -1,12 +1,10 @@
-"""A cluster that starts with many subscriptions: how long until it answers.
+"""Measure the time from restarting a large cluster to its first correct reply.
 
     python -m pubsub_cluster.benchmarks.restart [--subscriptions 1000000] [--keep]
 
-The subscriptions are loaded from a file by ``pubsub-cluster load``. As soon as a generation holds them, and
-again when a snapshot does and nothing goes on, the coordinator is killed with SIGKILL; its workers and its
-tuner end with it. Once more it is stopped in order. Each time the cluster is started on what is durable, and
-the time counts from the start of its process until a client has the first answer, which has to be right.
-``--keep`` puts the figures into ``benchmarks/results/churn.csv``.
+After ``pubsub-cluster load``, the cluster is restarted three times: after SIGKILL once the subscriptions
+are indexed, after SIGKILL once it is idle with a snapshot, and after a clean stop. ``--keep`` records the
+results in ``benchmarks/results/churn.csv``.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""What a new subscription waits for the retained events: 100,000 of them, as columns and as JSON.
+"""Measure the latency of matching a new subscription against 100,000 retained events.
 
     python -m pubsub_cluster.benchmarks.retained [--live]
 
-W0 comes as columns, SERVICE and ADS as JSON, in batches of 1,000. Every answer is one subscription of the
-workload against all events, and up to 100 of those that match written as JSON. With ``--live``, also what
-`Client.subscribe` takes in a cluster that retains as many, durable, with and without the retained events.
+W0 is retained as columns, SERVICE and ADS as JSON, in batches of 1,000. Each query matches one subscription
+and serialises up to 100 events as JSON. ``--live`` also times a durable `Client.subscribe` in a cluster,
+with and without retained events.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Which rivals a workload is measured against, each with a pass of its own size.
+"""The registry of baselines and the size of their timed passes.
 
-A rival that needs long for an event gets few of them, one that needs long to build gets a part of the
-subscriptions; then the product is loaded a second time with that part, so that a ratio never compares
-different work.
+A slow baseline gets fewer events. One that builds slowly gets a subset of the subscriptions, and the
+product is reloaded with that subset so that ratios compare equal work.
 """
 
 from __future__ import annotations
@@ -25,15 +24,7 @@ PASS_EVENTS_MAX = 1_000
 
 
 class Rival(NamedTuple):
-    """How to make one.
-
-    Attributes
-    ----------
-    make : callable
-        ``make(rules, sample)``.
-    subscriptions_max : int
-        Beyond, it gets so many.
-    """
+    """A baseline's factory, ``make(rules, sample)``, and the most subscriptions to give it."""
 
     make: Callable[[Rules, Events], Any]
     subscriptions_max: int

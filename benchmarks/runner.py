@@ -1,8 +1,8 @@
-"""Run one workload: load, check, time interleaved, take the floor, and return one report.
+"""Benchmark one workload and return a report.
 
-Order of a run: draw, load and build (timed apart), check the kernel's matches by brute force on the first
-events and, where known, in total against the frozen number; then everything that is compared takes turns.
-What each rival answers is compared with the checked matches in every pass.
+The workload is generated, loaded and indexed. The kernel's matches are checked against brute force on the
+first events, and against the recorded total if there is one. Product and baselines are then timed
+interleaved, and every pass is compared with the verified matches.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class ClusterShape(NamedTuple):
 
 @dataclass(frozen=True)
 class Settings:
-    """How to run; None is the workload's usual value.
+    """Benchmark options; None selects the workload's default.
 
     Attributes
     ----------

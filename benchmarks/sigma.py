@@ -1,11 +1,11 @@
-"""Sigma rules over log files, end to end on one core: what `pubsub-cluster match` does, and its rivals.
+"""Measure `pubsub-cluster match` with Sigma rules on one core, against baselines.
 
     python -m pubsub_cluster.benchmarks.sigma RULES.zip EVENTS-FOLDER [--passes N] [--without RIVAL]
 
-A timed pass reads all archives, decodes and matches; each line must match its frozen rule ids. The
-floor reads and decodes the same archives and does nothing else. Rivals take a part of the events, in the
-same process: the naive matcher every so-many-th event, SQLite one file. Ratios are per event. Growth is the
-time with ten variants of every rule. Memory and the command's own time are those of a fresh process.
+A timed pass reads, decodes and matches all archives, and each line must match its recorded rule ids. The
+floor only reads and decodes. Baselines run in the same process on a subset: every n-th event for the naive
+matcher, one file for SQLite. Ratios are per event. Growth is the time with ten variants of every rule.
+Memory and total command time are measured in a fresh process.
 """
 
 from __future__ import annotations

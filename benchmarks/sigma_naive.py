@@ -1,11 +1,11 @@
-"""The naive matcher over log files: what the engine's answers are compared with, and a baseline of its speed.
+"""The naive matcher over log files: an oracle and a speed baseline for the engine.
 
     python -m pubsub_cluster.benchmarks.sigma_naive SIGMA-RULES EVENTS... > ANSWERS
 
-Written apart from `pubsub_cluster.logs`: archives are read whole, lines are decoded by the standard
-library, every event is normalised by `sigma_rules.events.normalise` and every rule of its log source is
-evaluated by `language.reference.naive` on the whole event. Nothing is remembered between events. Answers are
-small text, one line per rule and file: id, file, and the lines of the file as distances from one to the next.
+It is independent of `pubsub_cluster.readers` and caches nothing between events. Lines are decoded by the
+standard library, normalised by `sigma_rules.events.normalise` and evaluated by `language.reference.naive`
+against every rule of their log source. The output has one line per rule and file: id, file and
+delta-encoded line numbers.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Answers = dict[tuple[str, str], list[int]]
 
 
 class NaiveRules:
-    """Rules behind one test per log source.
+    """Rules grouped by log source, with one test per group.
 
     Parameters
     ----------

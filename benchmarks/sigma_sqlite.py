@@ -1,4 +1,4 @@
-"""One SQL query per rule over SQLite: what offline tools do today, as a rival and as a second opinion.
+"""One SQLite query per rule, as offline Sigma tools use: a baseline and a cross-check.
 
 Each file of events becomes a table in memory with one text column per field, and each rule one query over
 it, made by pySigma's SQLite backend; its log source is put in front, since the backend leaves that to a
@@ -119,12 +119,7 @@ def _names(rule: Rule) -> set[str]:
 
 
 class SqliteRun:
-    """Answers by SQL, file by file.
-
-    Parameters
-    ----------
-    queries : Queries
-    """
+    """Runs `queries` on one file at a time."""
 
     def __init__(self, queries: Queries) -> None:
         self._queries = queries

@@ -1,9 +1,8 @@
-"""How long the machine itself stood still: the control of whatever is said about pauses.
+"""Detect stalls of the machine itself, as the control for latency benchmarks.
 
-A virtual machine gets its processors from a host that may take them away for tens of milliseconds, and says
-so to nobody. So on each processor a process wakes every two milliseconds, before everything else where it may
-have real-time priority (as root), else in short turns like the cluster's own; how late it wakes is what no
-cluster could have helped.
+A hypervisor can deschedule a virtual CPU for tens of milliseconds. One probe process per CPU wakes every 2
+ms and records how late it is. Probes use real-time priority if permitted, otherwise short time slices like
+the cluster's.
 """
 
 from __future__ import annotations
@@ -24,13 +23,7 @@ JOIN_S = 10.0
 
 
 class Standstill:
-    """The watching processes.
-
-    Parameters
-    ----------
-    pipes : list of Connection
-        To one on each processor.
-    """
+    """Controls one probe process per CPU through `pipes`."""
 
     def __init__(self, pipes: list[Connection]) -> None:
         self._pipes = pipes

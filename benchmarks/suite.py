@@ -25,7 +25,7 @@ MEMORY_MODULE = "pubsub_cluster.benchmarks.memory"
 
 
 class Item(NamedTuple):
-    """One run: workload, size, events, whether a cluster is measured, rivals, whether memory is."""
+    """One run of the suite: workload, sizes, baselines and optional measurements."""
 
     workload: str
     subscriptions: int

@@ -1,10 +1,9 @@
-"""Matchers of the papers as whole systems: each is the engine of a cluster, reached over ZeroMQ.
+"""Measure the papers' matchers end to end, each as the engine of a cluster.
 
     python -m pubsub_cluster.benchmarks.systems [--keep]
 
-All clusters run at the same time and are asked in turns, so that only one works; each has one worker. The
-events and subscriptions are W0's. In every turn the matches of every event are compared with those of the
-naive matcher.
+Each cluster has one worker. All stay running and are measured alternately on W0, and every event's matches
+are checked against the naive matcher.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Needles of real rules in real texts: the kernel against libraries that search for many needles at once.
+"""Compare the multi-pattern search kernel with libraries, on real rules and logs.
 
     python -m pubsub_cluster.benchmarks.text_search RULES.zip EVENTS-FOLDER
 
-For some attributes: what rules look for without regard to case, `prefix`, `suffix` and `=` made `contains`
-because libraries know no ends, in the distinct texts of every so-many-th event. One pass is one call per text
-for a library, folding included, and one call for the kernel, which has forgotten what it saw. All must find
-the same needles. Libraries that are not installed are left out: pyahocorasick, ahocorasick-rs, hyperscan.
+The patterns are the rules' case-insensitive literals for a few attributes, all treated as `contains`
+because the libraries do not anchor. The inputs are the distinct strings of every n-th event. A library is
+called once per string, including case folding; the kernel is called once, with a cleared cache. All must
+find the same patterns. pyahocorasick, ahocorasick-rs and hyperscan are each skipped if not installed.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ Pass = Callable[[], Iterable[tuple[int, int]]]
 
 
 class Problem(NamedTuple):
-    """Needles, folded, and texts to look for them in."""
+    """Case-folded patterns and the strings to search."""
 
     needles: list[bytes]
     texts: list[str]

@@ -1,13 +1,12 @@
-"""Would a tree be the better matcher for purely range-based catalogues? Trees against the cluster's layouts.
+"""Compare spatial trees with the cluster's layouts on catalogues of ranges.
 
     python -m pubsub_cluster.benchmarks.trees [--sizes 10000 100000 1000000] [--only STOCK] [--keep]
 
-Conjunctions of a range on each of 1 to 6 attributes, of three widths, and STOCK, at three sizes. The layout
-has the tables that the tuner chose, by constants measured at the start; it and the trees start from the
-events' integers, encoded before. Beside them runs the engine from columns, which includes the layout.
-All take turns in one process, by its processor time; every pass compares the matches of each event with those
-that the layout has found, and brute force confirms the first events. A ratio above 1 means that the tree is
-slower; bytes of a tree are those of its arrays and of a row number per box.
+The workloads are STOCK and ranges of three widths on 1 to 6 attributes, at three sizes. The layout is tuned
+with freshly measured cost constants. Layout and trees read pre-encoded integers; the full engine on columns
+is also timed. Runs are interleaved and measured in CPU time. Every pass is checked against the layout, and
+the first events against brute force. A ratio above 1 means the tree is slower. A tree's size includes one
+row number per box.
 """
 
 from __future__ import annotations

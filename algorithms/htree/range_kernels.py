@@ -24,7 +24,7 @@ def satisfied(rows: Any, row: Any, values: Any, event: Any) -> Any:
 
 @kernel
 def scan(rows: Any, alive: Any, values: Any, most: Any, begin: Any, stops: Any, found: Any) -> Any:
-    """Compare each event of [begin, n) with all rows (Simple, D-27).
+    """Compare each event of [begin, n) with all rows (Simple, HTREE section 5.1).
 
     Parameters
     ----------

@@ -35,12 +35,12 @@ def position(value: float, low: float, high: float, knots: Any) -> float:
 
 
 def nearest(centre: float, cells: int) -> int:
-    """Return the cell whose centre, (j + 1)/c, is nearest; the lower of two (D-24)."""
+    """Return the cell whose centre, (j + 1)/c, is nearest; the lower of two (HTREE section 3.3)."""
     return min(range(cells - 1), key=lambda cell: (abs((cell + 1) / cells - centre), cell))
 
 
 def cells_of_range(low: float, high: float, cells: int) -> set[int]:
-    """Split a range into pieces no wider than 1/c; return their cells (D-25)."""
+    """Split a range into pieces no wider than 1/c; return their cells (HTREE section 3.3)."""
     pieces = max(1, math.ceil((high - low) * cells))
     width = (high - low) / pieces
     return {nearest(low + (piece + 0.5) * width, cells) for piece in range(pieces)}

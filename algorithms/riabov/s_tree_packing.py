@@ -98,7 +98,7 @@ def divided_sizes(below: F8, above: F8, places: I8) -> tuple[F8, F8]:
 
 
 def binarise(lo: F8, hi: F8, branch: int = BRANCH, skew: float = SKEW) -> BinaryTree:
-    """Divide boxes in two, again and again (D-17).
+    """Divide boxes in two, again and again (RIABOV section 3.1).
 
     Parameters
     ----------
@@ -133,7 +133,7 @@ def binarise(lo: F8, hi: F8, branch: int = BRANCH, skew: float = SKEW) -> Binary
 
 
 def compress(tree: BinaryTree, branch: int = BRANCH, bottom_up: bool = False) -> dict[int, list[int]]:
-    """Collapse nodes until all but penultimate ones have M children (D-18).
+    """Collapse nodes until all but penultimate ones have M children (RIABOV section 3.2).
 
     Parameters
     ----------

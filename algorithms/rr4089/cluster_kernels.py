@@ -177,7 +177,7 @@ def cost_of(held: Any, subscription: Any, weight: Any) -> Any:
 
 @leaf
 def choose(held: Any, subscription: Any, weight: Any) -> Any:
-    """Return the best access of whose equalities are in `mine`: a table, or ``-1 - predicate`` (D-06).
+    """Return the best access for equalities `mine`: a table or ``-1 - predicate`` (section 3.2.1).
 
     It minimises nu * checking, where checking is ``1 + weight * predicates left``; the first of equals, and
     single ones come first.

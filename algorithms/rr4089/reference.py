@@ -68,13 +68,13 @@ def equalities_of(held: Any, subscription: int) -> list[int]:
 
 
 def cost_of(held: Any, subscription: int, parts: Any, weight: float) -> float:
-    """Return nu * checking of a subscription behind some of its equalities (D-04)."""
+    """Return nu * checking of a subscription behind some of its equalities (section 3.1.1)."""
     size = int(held.parts[0][subscription, 1])
     return float(np.prod(held.nu[list(parts)])) * (1.0 + weight * (size - len(parts)))
 
 
 def least_cost(held: Any, subscription: int, weight: float) -> float:
-    """Return the cost of a subscription where it is best off (D-06)."""
+    """Return the cost of a subscription where it is best off (section 3.2.1)."""
     mine = equalities_of(held, subscription)
     by_attribute = {int(held.attribute[one]): one for one in mine}
     ways: list[tuple[int, ...]] = [(one,) for one in mine] or [()]

@@ -173,7 +173,7 @@ def better_off(held: Any, subscriptions: Any, weight: Any, found: Any) -> Any:
 
 @kernel
 def margins(held: Any, rows: Any, found: Any) -> None:
-    """Write BM of clusters: nu times subscriptions (D-10)."""
+    """Write BM of clusters: nu times subscriptions (section 4)."""
     for at in range(rows.shape[0]):
         access = held.clusters[rows[at], ACCESS]
         found[at] = nu_of(held, access) * held.clusters[rows[at], COUNT]

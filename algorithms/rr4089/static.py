@@ -77,7 +77,7 @@ class Static(Clustered):
         return found
 
     def _best(self, schemas: Schemas, numbers: I4) -> tuple[tuple[int, ...], I4, float] | None:
-        """Return the schema of greatest benefit per unit of space, who moves, the bytes added (D-07).
+        """Return the schema with most benefit per byte, its movers and the bytes added (section 3.2.2).
 
         Of two that save space the one of greater benefit is better, then the first in order.
         """

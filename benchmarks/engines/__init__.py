@@ -1,5 +1,5 @@
-"""Rival matchers behind one interface: made from `Rules`, they give the number of matches of each event.
+"""Baseline matchers, built from `Rules`. Start with `scan`, the simplest.
 
-They are measured as they would be used, in the same process and turn as the product, and must give the right
-answer in every timed pass. A rival may refuse a workload (`Unfit`) and say why.
+They run interleaved with the product in one process and are verified in every timed pass. A baseline raises
+`Unfit` for a workload that it cannot handle.
 """

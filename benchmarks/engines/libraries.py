@@ -1,4 +1,4 @@
-"""Matchers that others use: DuckDB (SQL), rule-engine and mokaccino (PyPI).
+"""Third-party baselines: DuckDB, rule-engine and mokaccino.
 
 - DuckDB: the events joined with the disjoint intervals of the distinct predicates, those with the postings,
   and ``GROUP BY event, subscription HAVING count(*) = size``: what the papers call matching in a DBMS.
@@ -6,7 +6,7 @@
   index and tries rule after rule.
 - mokaccino: a percolator in Rust, few users, but the one Python package that indexes queries.
 
-Each is optional; `Unfit` says what is missing.
+All are optional; a missing package raises `Unfit`.
 """
 
 from __future__ import annotations
@@ -47,12 +47,7 @@ def disjoint_intervals(rules: Rules) -> tuple[Any, Any, Any]:
 
 
 class DuckDb:
-    """See the module; one thread, like everything else.
-
-    Parameters
-    ----------
-    rules : Rules
-    """
+    """Matches `rules` with a single-threaded SQL join."""
 
     name = "duckdb"
 
@@ -93,12 +88,7 @@ class DuckDb:
 
 
 class RuleEngine:
-    """See the module.
-
-    Parameters
-    ----------
-    rules : Rules
-    """
+    """Evaluates `rules` one by one with rule-engine."""
 
     name = "rule-engine"
 
@@ -144,12 +134,7 @@ def _rule_text(rules: Rules, predicate: int) -> str:
 
 
 class Mokaccino:
-    """See the module; events with every attribute only, since its NOT also holds for a missing one.
-
-    Parameters
-    ----------
-    rules : Rules
-    """
+    """A mokaccino percolator. Events need every attribute, because its NOT matches missing ones."""
 
     name = "mokaccino"
 

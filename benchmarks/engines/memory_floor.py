@@ -1,8 +1,8 @@
-"""The floor: what the memory alone would cost, had the kernel nothing to compute.
+"""The memory floor: the cost of the kernel's memory accesses without any computation.
 
-Rule 5 of the benchmarks: prefetched, independent reads of random cache lines over as many bytes as the index
-has; per event two lines for each probed place of a table (its entry, its blob), one for each cluster of a
-slot, and one more per 16 candidates. How many there are is counted by the kernel's own first stages.
+It times prefetched, independent reads of random cache lines in a buffer as large as the index. Each event
+reads two lines per table probe (entry and blob), one per slot cluster and one per 16 candidates. The counts
+come from the kernel's own first stages.
 """
 
 from __future__ import annotations

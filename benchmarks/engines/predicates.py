@@ -1,8 +1,7 @@
-"""Predicates and subscriptions as the compiled rivals read them, and their common first phase.
+"""The predicate arrays and first phase of the compiled baselines.
 
-The first phase (the papers' predicate testing) finds the predicates that hold for an event: points through a
-table by value, everything else by testing it. It writes a byte per predicate and a list, and clears by the
-list.
+The first phase finds the predicates that an event satisfies: equalities by table lookup, others by
+evaluation. It sets a byte per predicate and lists them for fast clearing.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ mark = leaf(checksums.mark)
 
 
 class Unfit(Exception):
-    """A rival cannot take this workload; the message says why."""
+    """A baseline cannot handle this workload; the message gives the reason."""
 
 
 class Tests(NamedTuple):

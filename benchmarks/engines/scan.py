@@ -1,8 +1,7 @@
-"""The compiled early-exit scan: every subscription is looked at, column by column of literals.
+"""A compiled linear scan with early exit: the baseline without an index.
 
-No index at all: the yardstick for what an index is worth. With few distinct predicates a literal is a
-number into a byte vector that the first phase filled; with many it is tested where it stands, attribute,
-low and high end in columns of their own.
+Literals are stored in columns. With few distinct predicates, a literal indexes the byte vector from the
+first phase. With many, its attribute and bounds are stored inline and tested directly.
 """
 
 from __future__ import annotations
@@ -19,12 +18,7 @@ FLAGS_MAX = 1 << 16
 
 
 class Scan:
-    """See the module.
-
-    Parameters
-    ----------
-    rules : Rules
-    """
+    """Matches `rules` by scanning every subscription."""
 
     name = "scan"
 

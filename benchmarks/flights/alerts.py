@@ -1,12 +1,11 @@
-"""Alerts drawn from the real distributions of the flights.
+"""Generate alerts that follow the distributions of the flight data.
 
-Each alert starts from one real flight, drawn at random: its route, airline, aircraft, number or day make
-the alert, so that popular routes get many alerts and every alert can happen. Thresholds (delays, gusts,
-seats) are those of a second flight, drawn among the flights where they matter. One alert in five then gets
-a twist: a NOT or an OR.
+Each alert takes its route, airline, aircraft, number or day from a random real flight, so popular routes
+get many alerts. Thresholds (delays, gusts, seats) come from a second flight for which they are relevant.
+One alert in five also gets a NOT or an OR.
 
-Everything follows from the seed: equal flights, count and seed give equal alerts, in equal order. The
-weights of the kinds are chosen so that 200,000 alerts give 20 to 50 matches per flight of the year.
+The output is determined by the flights, count and seed. The alert kinds are weighted so that 200,000 alerts
+give 20 to 50 matches per flight.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ class Alert(NamedTuple):
 
 
 class _Draws:
-    """Values of `count` flights drawn at random, column by column, and dice for each of them."""
+    """Columns of `count` randomly chosen flights, with random numbers for each."""
 
     def __init__(self, flights: Flights, rng: np.random.Generator, count: int) -> None:
         self._flights = flights

@@ -1,8 +1,7 @@
-"""Parts of an alert: a piece of the expression and the same piece in plain English.
+"""Building blocks of alerts, each an expression with its English description.
 
-An alert is a list of parts that must all hold. Each part is made once and shared by all alerts that use
-it, so that 200,000 alerts are cheap to draw, and no sentence can say something else than its expression:
-both come from the same function.
+An alert is a conjunction of parts. Parts are cached and shared, so 200,000 alerts are cheap to generate.
+One function produces both expression and description, which keeps them consistent.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ MONTHS = (
 
 
 class Part(NamedTuple):
-    """Something that an alert asks for.
+    """One condition of an alert.
 
     Attributes
     ----------

@@ -1,9 +1,8 @@
-"""Publish the flights, keep the answers, and let the tuner work meanwhile.
+"""Publish the flights and record the replies while the index is rebuilt.
 
-The stream has four parts. At the start of the first three the tuner is asked for a new generation, and the
-stream goes on at full speed while it is built. A part that is through before its generation keeps some
-batches back for it: they go out slowly, so that flights are on their way when the layouts are swapped, and
-the time in which nothing is on its way is not counted as publishing.
+The stream has four parts, and each of the first three starts by requesting a rebuild. If a part would
+finish before its rebuild, its last batches are throttled so that the swap happens under traffic. Idle time
+does not count as publishing time.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ POLL_S = 0.05
 
 @dataclass(slots=True)
 class StreamRecord:
-    """What came back, batch by batch.
+    """The replies and timings of each batch.
 
     Attributes
     ----------
@@ -126,7 +125,7 @@ class StreamRecord:
 
 
 class _Clock:
-    """Publishing time: stands still while the stream is held back."""
+    """A clock of publishing time, paused while the stream is throttled."""
 
     def __init__(self) -> None:
         self._held_s = 0.0

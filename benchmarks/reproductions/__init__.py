@@ -1,6 +1,5 @@
-"""The papers' experiments, redrawn: ``pubsub-cluster reproduce FIGURE``.
+"""Reproductions of the papers' experiments: ``pubsub-cluster reproduce FIGURE``.
 
-Each experiment (`figures.FIGURES`) returns an `outcome.Outcome`: lines of a CSV, a drawing, and a verdict on
-each claim that it decides, by the condition that the claim states (``claims`` of each paper) and nothing
-else.
+Start with `figures.FIGURES`. Each experiment returns an `outcome.Outcome`: CSV rows, a plot and verdicts.
+Claim ids such as RR-54, and their pass criteria, are defined in each paper's ``claims`` module.
 """

@@ -1,4 +1,4 @@
-"""All experiments that can be redrawn, by name."""
+"""The registry of all experiments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines and powers through measured points, for claims about shapes."""
+"""Linear and power-law fits, for claims about the shape of a curve."""
 
 from __future__ import annotations
 

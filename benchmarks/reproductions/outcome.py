@@ -1,4 +1,4 @@
-"""What an experiment gives, and how it is written down."""
+"""The result types of experiments, and their output files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Note: TypeAlias = Callable[[str], None]
 
 
 class Claim(NamedTuple):
-    """Something that a paper says.
+    """A paper's claim and its pass criterion.
 
     Attributes
     ----------
@@ -30,7 +30,7 @@ class Claim(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """A claim, decided.
+    """The result of testing a claim.
 
     Attributes
     ----------
@@ -50,7 +50,7 @@ class Verdict(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What an experiment gives.
+    """The result of an experiment.
 
     Attributes
     ----------
@@ -67,7 +67,7 @@ class Outcome(NamedTuple):
 
 
 class Experiment(NamedTuple):
-    """An experiment's line in the list.
+    """An entry of `figures.FIGURES`.
 
     Attributes
     ----------

@@ -1,7 +1,6 @@
-"""The workloads: frozen values; the same name and seed give the same bytes everywhere.
+"""Deterministic workloads: the same name and seed give the same bytes on every machine.
 
-`WORKLOADS` names them; a workload has ``name``, ``subscriptions``, ``seed``, ``rules()`` and
-``events(count, first)``.
+Start with `WORKLOADS` and `Workload` below, then `rules` for the data representation.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 
 
 class Workload(Protocol):
-    """What every workload offers."""
+    """The interface of all workloads."""
 
     @property
     def name(self) -> str:
@@ -37,7 +36,7 @@ class Workload(Protocol):
 
 
 class Entry(NamedTuple):
-    """A workload's line in the list.
+    """An entry of `WORKLOADS`.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Workloads that an index may handle badly: each says what it is meant to hurt."""
+"""Adversarial workloads, each aimed at one weakness of an index."""
 
 from __future__ import annotations
 

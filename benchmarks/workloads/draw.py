@@ -1,7 +1,7 @@
-"""Random numbers that are the same everywhere: a hash of (seed, stream, row, column), nothing else.
+"""Portable counter-based random numbers: a hash of (seed, stream, row, column).
 
-NumPy promises the same stream only within a version; a hash also gives any slice of a workload alone, which
-is what a partition of a distributed job needs. The mixing is splitmix64's (Steele, Lea, Flood 2014).
+NumPy's streams may change between versions. A hash also lets each partition of a distributed job generate
+its own slice. The mixer is splitmix64 (Steele, Lea, Flood 2014).
 """
 
 from __future__ import annotations

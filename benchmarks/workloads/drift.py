@@ -1,9 +1,9 @@
-"""DRIFT-SCHEMA and DRIFT-SKEW: subscriptions that change while they come and go (RR-4089, section 6.2.3).
+"""DRIFT-SCHEMA and DRIFT-SKEW: workloads whose distribution changes (RR-4089 section 6.2.3).
 
-Subscriptions are numbered in the order in which they are inserted; with every one that comes the oldest one
-goes, so those that live after `inserted` insertions are ``[inserted, inserted + subscriptions)``. The first
-`old` hours' worth follows the old workload, what is inserted later the new one. The rate keeps the lifetime
-of a subscription at what it is with 3 million of them and 50 insertions per second, whatever the size.
+Subscriptions are numbered in insertion order and each insertion removes the oldest, so the live ones are
+``[inserted, inserted + subscriptions)``. The first `old` hours follow the old distribution, later
+insertions the new one. The rate is scaled to give the same lifetime as 3 million subscriptions at 50
+insertions per second.
 
 DRIFT-SCHEMA: one fixed and four free equalities on 16 of 32 attributes, later on the other 16.
 DRIFT-SKEW: W0; later the first fixed attribute draws 2 values instead of 35, in subscriptions and events.
@@ -30,7 +30,7 @@ HOURS = 21
 
 @dataclass(frozen=True)
 class Drift:
-    """One of both.
+    """DRIFT-SCHEMA or DRIFT-SKEW.
 
     Attributes
     ----------

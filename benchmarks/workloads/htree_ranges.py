@@ -1,10 +1,10 @@
 """HT-*: all workloads of Qian et al., H-Tree, section 5, as columns of ranges (`algorithms.htree.ranges`).
 
-One draw serves all figures: k of m attributes per subscription, chosen evenly or by Zipf's law, each with a
-range of width w whose centre is even, normal or Pareto; or with both ends drawn (random widths). Values have
-14 bits, in int16: 5 million subscriptions of 25 ranges take 750 MB, and every value is held exactly. The even
-draw is that of `workloads.htree`. An event has all attributes, even values; one in `planted_every` takes the
-middles of some subscription's ranges and matches at least that one.
+One generator serves all figures. A subscription constrains k of m attributes, chosen uniformly or by Zipf's
+law. A range has width w and a uniform, normal or Pareto centre, or two random ends. Values are 14-bit
+integers in int16, so 5 million subscriptions of 25 ranges take 750 MB. The uniform case equals
+`workloads.htree`. Events have uniform values for all attributes, except that one in `planted_every` is
+built to match a subscription.
 
 "Mean 0.5 and scale 2" of Pareto are read as x_m = 0.5 and alpha = 2; a quarter lies above 1 and counts as 1.
 """

@@ -1,9 +1,9 @@
 """LESUB: the load of Le Subscribe's experiments (Fabret, Llirbat, Pereira, Shasha; "experimental results").
 
-An attribute of strings takes equalities only, one of numbers equalities and comparisons; each attribute has a
-probability to be spoken of by a subscription, and one to be in an event; values are uniform. The text of the
-paper has lost its figures, so the sizes below are ours: ten attributes, of which five are strings with 30
-values, five numbers with 100, four predicates a subscription on average, eight attributes an event.
+String attributes take only equalities, numeric ones also comparisons. Each attribute occurs in a
+subscription or event with a fixed probability, and values are uniform. Our copy of the paper lacks its
+numbers, so the sizes are ours: five string attributes with 30 values and five numeric ones with 100,
+averaging four predicates per subscription and eight attributes per event.
 
 Subscriptions and events are what the matchers' cores read: `algorithms.conjunctions.Conjunctions` and rows.
 """

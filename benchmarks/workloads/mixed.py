@@ -28,15 +28,7 @@ PLANTED_EVERY = 100
 
 @dataclass(frozen=True)
 class Ads:
-    """See the module.
-
-    Attributes
-    ----------
-    name : str
-    subscriptions : int
-    seed : int
-    attributes, event_attributes : int
-    """
+    """Generates the ADS workload."""
 
     name: str = "ADS"
     subscriptions: int = 3_000_000

@@ -1,9 +1,9 @@
 """Subscriptions and events of a workload as plain arrays of small integers.
 
-Every workload is drawn in integers, and an event is a row of them, `MISSING` where it has no value. This form
-is what rivals and the brute-force check read; it knows nothing of labels, code spaces or layouts. Next to it
-stand the ways into the product: catalogue rows, decoded batches, client columns and dictionaries. `scale`
-turns the integers into floats (exactly: it is a power of two), `texts` into texts.
+An event is a row of integers, with `MISSING` for absent values. Baselines and the brute-force check read
+this form, which is independent of the product's encoding. Converters produce catalogue rows, decoded
+batches, client columns and dicts. `scale`, a power of two, maps the integers exactly to floats, and `texts`
+maps them to strings.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TOP = (1 << 25) - 1  # larger than any value: an open end
 
 
 class Domain(NamedTuple):
-    """How the integers of one attribute are written.
+    """Maps one attribute's integers to published values.
 
     Attributes
     ----------

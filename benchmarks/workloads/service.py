@@ -22,14 +22,7 @@ WORDS = ("request", "timeout", "upstream", "retry", "cache", "miss", "shard", "l
 
 @dataclass(frozen=True)
 class Service:
-    """See the module.
-
-    Attributes
-    ----------
-    name : str
-    subscriptions : int
-    seed : int
-    """
+    """Generates the SERVICE workload."""
 
     name: str = "SERVICE"
     subscriptions: int = 100_000

@@ -1,4 +1,4 @@
-"""STOCK: what brokers' clients want to hear of the stock market (Riabov et al., section 5).
+"""STOCK: subscriptions to stock market events (Riabov et al., section 5).
 
 A subscription is a rectangle over (bst, name, quote, volume), open below and closed above, of a receiver at a
 node of a network of three blocks. An event is a point, drawn from a mixture of 1, 4 or 9 normals. The tables
@@ -118,7 +118,7 @@ class Rectangles(NamedTuple):
 
 @dataclass(frozen=True)
 class Stock:
-    """See the module.
+    """Generates the STOCK workload.
 
     Attributes
     ----------

@@ -1,1 +1,1 @@
-"""Experiments and claims of HTREE, whose title is in `pubsub_cluster.algorithms.htree`."""
+"""Experiments and claims of HTREE (cited in `algorithms.htree`). Start with `experiments`."""

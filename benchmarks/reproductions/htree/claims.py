@@ -1,7 +1,6 @@
-"""What HTREE claims (Qian, Cao, Zhu, Li, Wang: H-Tree: an efficient index structure for event matching in
-content-based publish/subscribe systems, IEEE TPDS 2015), in our words, and when we say that a claim holds.
+"""The claims of HTREE (Qian et al., IEEE TPDS 2015), paraphrased, with pass criteria.
 
-A condition begins with its kind: E exact, decided without a clock; C counted, the same on every machine; R a
+A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
 ratio of times or amounts, both sides in one run; S the shape of a curve. Thresholds are ours, about half of
 the paper's effect. F = (1 - r + 2r/c)^l, with r = k/m, is the share of the subscriptions that an H-Tree
 compares.

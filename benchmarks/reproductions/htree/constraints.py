@@ -57,7 +57,7 @@ PLANTED_EVERY = 20
 
 
 class Run(NamedTuple):
-    """A workload that was measured: its lines, and what else is known of its events.
+    """The measurements of one workload.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""HTREE sections 3 and 4: what the index promises, decided without a clock."""
+"""HTREE sections 3 and 4: untimed checks of the index's properties."""
 
 from __future__ import annotations
 

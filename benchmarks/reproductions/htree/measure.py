@@ -1,8 +1,8 @@
-"""Matchers of HTREE on one workload: built, timed in turns, and held to the same answers.
+"""Build, time and cross-check the HTREE matchers on one workload.
 
-Matchers take turns pass by pass, and the median counts; deviations are over the events, of each event's
-median. Simple and Tama see fewer events than H-Tree at large sizes, the first of the same ones (the paper
-has 10,000); all matchers must agree on those, and with brute force on one.
+Passes are interleaved and the median is used. Deviations are taken across the per-event medians. At large
+sizes, Simple and Tama get only a prefix of H-Tree's events (the paper uses 10,000). All matchers must agree
+on that prefix, and with brute force on one event.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Subject(NamedTuple):
 
 
 class Timing(NamedTuple):
-    """What a matcher takes per event.
+    """A matcher's time per event.
 
     Attributes
     ----------
@@ -69,7 +69,7 @@ class Timing(NamedTuple):
 
 
 class Load(NamedTuple):
-    """How much is measured.
+    """The number of events and passes to measure.
 
     Attributes
     ----------

@@ -1,7 +1,7 @@
-"""HTREE figure 15 and table 3: memory, counted as the paper does, and as our arrays have it.
+"""HTREE figure 15 and table 3: memory, by the paper's accounting and by actual array sizes.
 
-The paper counts two doubles per range, a 4-byte number per subscription, 4 bytes for each place where an
-index has it, and Tama's 2-byte count; it leaves out the number of an attribute and the heads of buckets.
+The paper counts two doubles per range, a 4-byte id per subscription, 4 bytes per index entry and Tama's
+2-byte counter. It omits attribute numbers and bucket heads.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """HTREE figures 5 and 10: matching time by the distribution of constraints' values, and by widths of ranges.
 
-Figure 5 has an H-Tree over values as they are and one over converted ones, for normal and for Pareto values.
-Events are even in all cases, and are converted too. Figure 10 also says how often Tama's candidates do not
-match.
+Figure 5 compares H-Trees over raw and transformed values, for normal and Pareto distributions. Events are
+always uniform and get the same transform. Figure 10 also reports Tama's false positives.
 """
 
 from __future__ import annotations

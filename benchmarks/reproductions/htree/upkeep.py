@@ -1,7 +1,7 @@
 """HTREE figures 12 to 14: insertion and deletion. Inserted ranges are two doubles, as in the paper.
 
-Subscriptions are inserted in lots, so that all three copy their content at the speed of memory; what H-Tree
-and Tama do besides is their index.
+Subscriptions are inserted in batches, so copying costs all three matchers the same and the difference is
+index maintenance.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Experiments and claims of LESUB, whose title is in `pubsub_cluster.algorithms.lesub`."""
+"""Experiments and claims of LESUB (cited in `algorithms.lesub`). Start with `experiments`."""

@@ -1,7 +1,7 @@
-"""What LESUB claims, in our words, and when we say that a claim holds; see `outcome.Claim`.
+"""The claims of LESUB (Fabret et al., 2000), paraphrased, with pass criteria.
 
-The text that we have of the paper has lost every digit and most symbols, so its claims are words and the
-sizes are ours (`benchmarks.workloads.lesub`).
+Our copy of the paper lacks all digits and most symbols, so the claims are qualitative and the sizes are
+ours (`benchmarks.workloads.lesub`).
 """
 
 from __future__ import annotations

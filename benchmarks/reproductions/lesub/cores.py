@@ -1,4 +1,4 @@
-"""What LESUB's experiments measure: the cores of its counting algorithms, naive beside them, in turns."""
+"""Interleaved timing of LESUB's counting algorithms and a naive baseline."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""LESUB's insertion time: subscriptions that come one by one to many; and what an insertion touches."""
+"""LESUB: the time and work of inserting single subscriptions into a large catalogue."""
 
 from __future__ import annotations
 

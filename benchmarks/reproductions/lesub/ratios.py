@@ -1,4 +1,4 @@
-"""LESUB's figure on the ratio of nonequality predicates; equalities that select little; equalities only."""
+"""LESUB: varying the ratio of nonequality predicates, unselective equalities, and equalities only."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """LESUB's event model: the furniture example, random sequences of the extension rules, types and hierarchies.
 
-Everything is asked of the language itself (`language/schema/event_types.py`, `language/schema/extensions.py`,
-the naive matcher); nothing is timed. The paper's text has lost the names of its first type and most symbols:
-here it is ``period_item``, and the annotations are those of claims.md.
+These untimed checks exercise `language.schema` and the naive matcher. Our copy of the paper lacks the name
+of its first event type and most symbols, so the name ``period_item`` and the attribute annotations are our
+reconstruction.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def an_event(random: np.random.Generator) -> dict[str, Any]:
 
 
 class Sequences:
-    """What random sequences of rules came to.
+    """The results of random sequences of schema extensions.
 
     Attributes
     ----------

@@ -1,7 +1,7 @@
 """LESUB's first figures: processing and execution time against the number of subscriptions.
 
-Processing is what a matcher takes for an event; execution is that and the sending of events and answers
-between two processes, here over ZeroMQ. The text has lost its sizes; ours are `SIZES`.
+Processing time is matching alone. Execution time adds sending events and replies between two processes,
+here over ZeroMQ. Our copy of the paper lacks the sizes, so we chose `SIZES`.
 """
 
 from __future__ import annotations

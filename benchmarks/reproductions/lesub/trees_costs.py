@@ -1,4 +1,4 @@
-"""LESUB-18, LESUB-20: what Gough and Smith's tree costs beside the counting algorithms, where it can be had.
+"""LESUB-18, LESUB-20: the cost of Gough and Smith's tree against the counting algorithms.
 
 Sizes are ours: those of `trees_paths`, at which the tree has a million nodes.
 """

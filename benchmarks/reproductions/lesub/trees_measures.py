@@ -1,4 +1,4 @@
-"""What the experiments on LESUB's trees share: interleaved times, slopes, and a plain evaluation."""
+"""Helpers for the LESUB tree experiments: interleaved timing, slopes and direct evaluation."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""RR-54: what RR-4089 says of "test networks", the trees of Gough and Smith and of Aguilera et al., on T4.
+"""RR-54: RR-4089's claim about "test networks" (the Gough and Aguilera trees), on T4.
 
-Gough and Smith's tree cannot be built for 10,000 of T4's subscriptions. A tree of more subscriptions has no
-fewer nodes than one of some of them, so what a tree of a dozen takes is a lower bound.
+Gough and Smith's tree is too large to build for 10,000 T4 subscriptions. Adding subscriptions never shrinks
+it, so a tree of a dozen gives a lower bound.
 """
 
 from __future__ import annotations

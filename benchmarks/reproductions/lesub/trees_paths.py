@@ -1,7 +1,7 @@
 """LESUB-07 to LESUB-11: the trees of Gough and Smith and of Aguilera et al., their nodes and their paths.
 
-The paper draws no figure of them; sizes are ours. Gough and Smith's tree explodes, so its catalogues have
-four attributes, most of which a subscription speaks of; it has a million nodes at a thousand subscriptions.
+The paper has no figure for them, so the sizes are ours. Gough and Smith's tree grows exponentially: even
+with four attributes, mostly constrained, it has a million nodes at a thousand subscriptions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What LESUB's counting algorithms did, beside what they should do by the plainest count."""
+"""Check the operation counts of LESUB's counting algorithms against a direct calculation."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, decided
 
 
 class Work:
-    """What the algorithms did for some events, beside what they should do by the plainest count."""
+    """Actual and expected operation counts for a set of events."""
 
     def __init__(self, catalogue: Conjunctions, events: Any, cores: dict[str, Any]) -> None:
         self.catalogue, self.events = catalogue, events

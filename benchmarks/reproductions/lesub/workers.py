@@ -1,8 +1,7 @@
-"""LESUB's outlook: clusters dealt to parallel workers, and several event types in one matcher.
+"""LESUB's future work: parallel workers, and several event types in one matcher.
 
-The clusters of fair predicate by attribute and comparison, and the equality clusters of quarantining, are
-dealt by the work that they made for a sample of events, the largest first to whoever has least. Each worker
-is a process; it sends back its sums, or its matches.
+The clusters of the fair predicate and quarantining algorithms are weighted by their work on sample events
+and assigned, largest first, to the least loaded worker process. Workers return hit counts or matches.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Experiments and claims of RIABOV, whose title is in `pubsub_cluster.algorithms.riabov`."""
+"""Experiments and claims of RIABOV (cited in `algorithms.riabov`). Start with `experiments`."""

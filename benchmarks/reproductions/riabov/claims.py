@@ -1,7 +1,6 @@
-"""What RIABOV claims (Riabov, Liu, Wolf, Yu, Zhang: New algorithms for content-based publication-subscription
-systems, ICDCS 2003), in our words, and when we say that a claim holds.
+"""The claims of RIABOV (Riabov et al., ICDCS 2003), paraphrased, with pass criteria.
 
-A condition begins with its kind: E exact, decided without a clock; C counted, the same on every machine; R a
+A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
 ratio of times or amounts, both sides in one run; S the shape of a curve; N nothing to decide. Thresholds are
 ours, about half of the paper's effect.
 """

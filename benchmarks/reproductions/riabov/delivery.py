@@ -1,24 +1,22 @@
 """RIABOV figure 6: unicast or multicast, decided per event by a threshold, on a simulated network.
 
-STOCK's subscriptions lie at the nodes of a transit-stub network (`network.Network`). Groups are formed from
-a grid over the event space (`tuner.multicast.groups`: the T cells of the greatest p(g) * #l(g)) by Forgy
-k-means, pairwise grouping, or a minimum spanning tree. An event goes to nobody, to each interested node, or
-to its cell's group, as section 4 has it; what that costs is told as the share of what could be saved (D-23):
+STOCK's subscribers are the nodes of a transit-stub network (`network.Network`). The T grid cells with the
+greatest p(g) * #l(g) (`tuner.multicast.groups`) are grouped by Forgy k-means, pairwise grouping or a
+minimum spanning tree. Each event is dropped, unicast or multicast to its cell's group (section 4). The
+metric is the fraction of the possible saving (section 5.2):
 
     improvement = 100 * (unicast - cost) / (unicast - ideal),   ideal: a group of exactly those interested
 
-What the paper leaves open, and what we take: publishers are `PUBLISHERS` nodes drawn at random, each event is
-of one of them; probabilities of cells are those of `SAMPLE` publications other than the measured ones. The
-grid has C intervals per dimension, three for bst; C is not given: ours (`CELLS`) is the one of `CELLS_TRIED`
-with which Forgy saves most at t = 15 %, over all modes and groups, which is what whoever runs it would take.
+Where the paper is silent: each event comes from one of `PUBLISHERS` random nodes, and cell probabilities
+are estimated from `SAMPLE` separate events. The grid has C intervals per dimension (three for bst). `CELLS`
+is the C in `CELLS_TRIED` at which Forgy saves most at t = 15 %, over all modes and group counts.
 
-The distance of a cell from a group can be read in two ways (`tuner.multicast.clustering`): the increase of
-the waste of a message (``mean``), Forgy's groups renewed once per pass, which are the definitions D-20 and
-D-21 and decide the verdicts; and that of all expected waste (``total``), renewed by each move, which the
-product has (ADR 20). What holds for passes holds for step 1, where the other cells join: all at once, or each
-to the groups that those before it made. In either Forgy starts from the n heaviest cells, as in the paper;
-the product does not. Costs are those of dense mode, which the paper assumes; application-level multicast
-stands beside it. What else can be read in the text, and what becomes of RIABOV-14 then: `figure6`.
+There are two cell-to-group distances (`tuner.multicast.clustering`). ``mean`` is the increase in waste per
+message, with Forgy's groups updated once per pass; it is our reading of appendix A.2 and decides the
+verdicts. ``total`` is the increase in total expected waste, updated after each move, as in the product. The
+initial assignment is likewise done at once or incrementally. Both start from the n heaviest cells, as the
+paper does and the product does not. Costs assume dense-mode multicast, as in the paper; application-level
+multicast is also reported. See `figure6` for other interpretations.
 """
 
 from __future__ import annotations
@@ -66,7 +64,7 @@ FRAMEWORKS = ("network", "application")
 
 
 class Case(NamedTuple):
-    """What a line of the figure is drawn for; cells is C."""
+    """The parameters of one curve; `cells` is the paper's C."""
 
     framework: str
     reading: Reading
@@ -100,7 +98,7 @@ class Groups(NamedTuple):
 
 
 class Delivery(NamedTuple):
-    """How much of all that could be saved each threshold saves.
+    """The fraction of the possible saving achieved at each threshold.
 
     Attributes
     ----------
@@ -122,7 +120,7 @@ class Delivery(NamedTuple):
 
 
 class World:
-    """One drawing of everything: network, subscriptions, publications; and who is interested in each.
+    """One random instance: network, subscriptions, events and each event's interested receivers.
 
     Parameters
     ----------
@@ -156,7 +154,7 @@ class World:
         return found
 
     def grid(self, cells: int = CELLS) -> Grid:
-        """Return the grid: equal intervals between the outermost finite ends of all rectangles (D-19)."""
+        """Return the grid: equal intervals between the outermost finite ends of all rectangles (A.2)."""
         dimensions = [Dimension(ATTRIBUTES[0], np.array([0.5, 1.5]))]
         for at, name in enumerate(ATTRIBUTES[1:], 1):
             ends = np.concatenate((self.rectangles.lo[:, at], self.rectangles.hi[:, at]))

@@ -1,4 +1,4 @@
-"""RIABOV figure 4, with our data: what STOCK draws, in the shapes that the paper found in real trade."""
+"""RIABOV figure 4: STOCK's distributions, against the shapes the paper found in trading data."""
 
 from __future__ import annotations
 

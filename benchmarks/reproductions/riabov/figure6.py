@@ -1,50 +1,13 @@
-"""RIABOV figure 6, its verdicts: from deliveries (`delivery`) to CSV, drawing and decisions.
+"""RIABOV figure 6: CSV, plot and verdicts from the simulation in `delivery`.
 
-Pairwise grouping is better than Forgy k-means here (RIABOV-14), though the paper says the opposite (5.2; in
-A.3 that it can be better). Its text gives all three clusterings the same T = 200 heaviest cells, and pairwise
-grouping as the exact one. What it leaves open was tried; improvement in % at t = 15 %, C = 8 and the set-up
-of `delivery` where nothing else is said, 2 or 3 networks, 1,000 events:
+RIABOV-14 does not reproduce: on the same T = 200 cells, pairwise grouping beats Forgy k-means. Section 5.2
+reports the opposite, although appendix A.3 allows for it. Forgy's groups have more expected waste, so the
+network, costs and threshold are not the cause.
 
-    groups                                                  11                    61
-    modes                                          1     4     9         1     4     9
-    pairwise grouping, total                     68.8  50.0  55.5      76.7  64.4  66.3
-    pairwise grouping, mean                      69.4  48.3  56.4      76.0  62.6  64.5
-    pairwise grouping, mean, a pair as one cell  69.4  50.0  56.4      76.2  63.4  65.7
-    Forgy, total, step 1 at once                 65.9  45.0  52.2      76.5  64.0  65.5
-    Forgy, total, step 1 growing                 67.2  48.7  52.6      76.5  64.0  65.5
-    - the list shuffled                          66.0  46.6  52.4      76.5  63.4  65.5
-    Forgy, mean, step 1 at once                  52.9  37.3  39.8      75.4  61.3  63.7
-    Forgy, mean, step 1 growing                  51.3  38.1  38.0      75.2  61.4  62.9
-    not in the paper: of 20 shuffles, by total,
-    that of least waste                          69.4  48.8  56.0      76.5  63.9  65.9
-    Forgy, total, from pairs (ADR 20)            69.1  50.0  56.1      76.7  64.4  66.4
-
-It is the waste itself that is higher: by total, growing, it is 30.7, 36.8, 34.5, 3.7, 5.9 and 7.3 receipts an
-event, with pairwise grouping 24.9, 32.9, 28.1, 2.9, 4.8 and 5.9. So network, costs and threshold do not
-explain it. With C = 6, 8 and 10, both distances, groups renewed per move or per pass, a cell's own group
-judged with or without it, step 1 in either way, cells of the same members apart or as one (A.2 knows no
-merging): in none of these 96 ways is Forgy best in any of the six cases. Others:
-
-- C = 4, total, growing: best in 3 of 6, of 80 networks and of each 20 of them (of the first 5, as in the
-  verdict, in 4). With 11 groups it is 0.1 points behind and 0.3 and 0.5 ahead, with 61 level or 0.01 and 0.02
-  behind. T limits nothing there, 70 to 125 cells are all there are. At once: 1; mean: 0. C = 5: 1; mean: 3.
-- Founders by p alone; n(g), which is not defined, as rectangles in place of subscribers; the list in the
-  order of the grid, from either end, or lightest first; subscriptions in place of nodes as members; T of 100
-  or 400; lengths that end at 12 or 20: at most 1 of 6. Lengths that do not end, as a Pareto distribution's:
-  at most 3, with 61 groups and within 0.05 points, since there are hardly more cells then.
-- The grid over 0 to 20 only, C = 5, 10, 20: 0, 0 and 2 of 6.
-- (c, alpha) of the lengths as shape and scale, so that most are below 2; C = 4 to 20, 5 networks: by total 0
-  to 2 of 6, by mean 2 to 6. Where these are more than 3 (C = 4, 6, 10, 12), 15 % is within 2 points of the
-  best threshold in 7 to 13 of 18 cases, so that RIABOV-13 fails, and no clustering improves by more than 26
-  %.
-- The recursion as printed, which is not the expected waste (RIABOV-23), nor symmetric: pairwise grouping has
-  to choose which of a pair is the group. The second of the list: at most 2 of 6. The closer: at most 3. The
-  first, its waste kept: at most 2; the pair counted as one cell: 0 to 6, by how Forgy is read, but in 6 of
-  18 cases, all the spanning tree's, 15 % is more than 2 points from the best threshold (RIABOV-13 fails).
-- More cells for Forgy, because it is fast, against the text: T = 600, by total, 0, 4 and 6 of 6 with C = 8,
-  10 and 16; with C = 16 the 200 cells of pairwise grouping hold 29 to 62 % of the events.
-
-So no reading of the text was found with which Forgy is best and the other claims go on holding.
+For C = 6, 8 and 10, this holds for both distances, for updates per move or per pass, and for either initial
+assignment. Forgy wins about half the cases on coarser grids (C = 4 or 5), and up to all of them when given
+more cells than the other methods. It can also win with the Pareto parameters swapped or with the misprinted
+waste recursion (RIABOV-23), but RIABOV-13 then fails.
 """
 
 from __future__ import annotations

@@ -1,16 +1,12 @@
-"""A transit-stub network and what it costs to send over it (RIABOV section 5; GT-ITM's model).
+"""A transit-stub network and its transmission costs (RIABOV section 5; the GT-ITM model).
 
-Three transit blocks of five transit nodes; each transit node has two stubs of twenty nodes. The paper gives
-these numbers as means of a drawing by GT-ITM and speaks of 600 nodes; ours are exact: 600 stub nodes,
-numbered as the receivers of STOCK are, and 15 transit nodes after them. Within a stub, and among a block's
-transit nodes, edges are drawn at random until all are connected; blocks are connected pairwise, by one edge
-each. As in GT-ITM, each domain has a plane of its own in which its nodes lie, and an edge costs the distance
-of its ends there, in whole units; probabilities and widths of the planes are those of the specifications
-that are in common use with it (`STUB`, `TRANSIT`, `TOP`). An edge between a transit node and a stub costs
-what one among transit nodes would.
+There are three blocks of five transit nodes, each with two stubs of twenty nodes. These numbers are means
+in the paper and exact here: 600 stub nodes, numbered like STOCK's receivers, then 15 transit nodes. Each
+stub and block is a random connected graph, and one edge joins each pair of blocks. As in GT-ITM, an edge
+costs the integer distance between its ends in the domain's plane, with commonly used parameters (`STUB`,
+`TRANSIT`, `TOP`). Transit-stub edges cost the same as transit edges.
 
-What these costs are decides where multicast pays: were blocks much farther apart than the nodes of a stub,
-a tree would save so much that no threshold would ever pay.
+The results depend on these costs: if blocks were much farther apart, multicast would always win.
 
 A message to several receivers costs the sum of the edges that it crosses:
 
@@ -41,7 +37,7 @@ NODES = RECEIVERS + BLOCKS * TRANSIT_NODES
 
 
 class Domain(NamedTuple):
-    """How the edges of a domain are drawn.
+    """The random graph parameters of a network domain.
 
     Attributes
     ----------
@@ -79,13 +75,7 @@ class Paths(NamedTuple):
 
 
 class Network:
-    """See the module.
-
-    Parameters
-    ----------
-    seed : int
-        What edges and places are drawn from.
-    """
+    """A random transit-stub network generated from `seed`."""
 
     def __init__(self, seed: int) -> None:
         self._random = np.random.default_rng(seed)

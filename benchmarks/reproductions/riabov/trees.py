@@ -1,9 +1,8 @@
-"""RIABOV section 3: what the S-tree promises of its shape, and how much of it a point query opens.
+"""RIABOV section 3: the S-tree's shape invariants and the nodes visited per point query.
 
-Queries are of STOCK with its intervals narrowed until about ten rectangles hold an event, whatever the
-number of rectangles, so that output is the same and only the search grows; and of uniform boxes in 2 to 10
-dimensions.
-Beside it: the Hilbert-packed R-tree to which the paper compares. Answers are those of brute force.
+The workloads are uniform boxes in 2 to 10 dimensions, and STOCK narrowed to about ten matches per event at
+every size, so that only the search cost grows. As in the paper, the baseline is a Hilbert-packed R-tree.
+Results are checked against brute force.
 """
 
 from __future__ import annotations

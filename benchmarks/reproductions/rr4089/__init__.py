@@ -1,1 +1,1 @@
-"""Experiments and claims of RR-4089, whose title is in `pubsub_cluster.algorithms.rr4089`."""
+"""Experiments and claims of RR-4089 (cited in `algorithms.rr4089`). Start with `experiments`."""

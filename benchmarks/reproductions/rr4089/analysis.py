@@ -1,4 +1,4 @@
-"""RR-4089 sections 2.3, 3, 4, 6.1: what the algorithms promise, counted."""
+"""RR-4089 sections 2.3, 3, 4 and 6.1: claims checked by counting operations."""
 
 from __future__ import annotations
 

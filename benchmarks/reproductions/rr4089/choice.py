@@ -1,4 +1,4 @@
-"""RR-4089 sections 3 and 4: what greedy chooses beside others, the metrics, and what maintenance does."""
+"""RR-4089 sections 3 and 4: the quality of the greedy choice, the metrics and maintenance."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ CLOSED = Thresholds(math.inf, 0.0, math.inf)
 
 
 def matching_cost(core: Clustered, costs: Costs) -> float:
-    """Return the cost of matching an event (D-04), of tables of several attributes and of checks."""
+    """Return the cost of matching an event (section 3.1.1), of tables of several attributes and of checks."""
     held = core.clusters.held
     rows = np.arange(held.counts[ck.CLUSTERS], dtype=np.int32)
     checking = 1.0 + costs.predicate * held.clusters[rows, ck.REST]
@@ -76,7 +76,7 @@ def ads_equalities(count: int) -> Conjunctions:
 
 
 def best_cost(catalogue: Conjunctions, tables: Any, costs: Costs) -> float:
-    """Return the cost of the best instance with some tables (D-06)."""
+    """Return the cost of the best instance with some tables (section 3.2.1)."""
     core = Static(NEVER._replace(predicate=costs.predicate))
     for table in tables:
         core.clusters.add_table(table)
@@ -193,7 +193,7 @@ def metrics(size: int) -> Verdict:
 
 
 class Recorder(Dynamic):
-    """Notes how often a call of redistribution moves a subscription."""
+    """Counts how often one redistribution moves each subscription."""
 
     calls, most, _noted = 0, 0, np.zeros(0, np.int32)
 

@@ -1,7 +1,6 @@
-"""What RR-4089 claims (Fabret, Llirbat, Jacobsen, Pereira, Ross, Shasha: Efficient matching algorithms for
-publish and subscribe systems, 2000), in our words, and when we say that a claim holds.
+"""The claims of RR-4089 (Fabret et al., 2000), paraphrased, with pass criteria.
 
-A condition begins with its kind: E exact, decided without a clock; C counted, the same on every machine; R a
+A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
 ratio of times or amounts, both sides in one run; S the shape of a curve; N nothing to decide. Thresholds are
 ours, about half of the paper's effect.
 """

@@ -1,10 +1,9 @@
-"""RR-4089 figures 4a and 4b: throughput while subscriptions and events change, without maintenance and with.
+"""RR-4089 figures 4a and 4b: throughput under workload drift, with and without maintenance.
 
-Time is compressed: the changes of some minutes are done at once, in the order of time, and events are matched
-after each such step; a second's changes are timed as such, on samples. The throughput of a window of two
-hours is what fits into the rest of each second: (1 - seconds of a second's changes) / seconds per event. With
-fewer subscriptions than three million the rate is lower, so that they live as long, and thresholds in
-proportion. The start is the dynamic algorithm's clustering of the old workload, for both.
+Time is simulated: several minutes of changes are applied in order, then events are matched. The cost of one
+second's changes is sampled. Throughput per two-hour window is (1 - that cost) / seconds per event. Below
+three million subscriptions, the change rate and thresholds are scaled down to keep lifetimes equal. Both
+strategies start from the dynamic clustering of the old workload.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ NO_CHANGE, DYNAMIC = "no change", "dynamic"
 
 
 class Window(NamedTuple):
-    """Two hours of a strategy.
+    """One strategy's measurements over two simulated hours.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Workloads as the matchers' cores read them, and how cores are timed."""
+"""Convert workloads for the matcher cores, and time the cores."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ PROPAGATION, PREFETCH, DYNAMIC, STATIC, COUNTING = (
 
 
 class Times(NamedTuple):
-    """Of one core, seconds per event; each the median of all passes.
+    """A core's median seconds per event.
 
     Attributes
     ----------

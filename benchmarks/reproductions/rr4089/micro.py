@@ -1,4 +1,4 @@
-"""RR-4089 sections 2.2.3 and 3.1.1: what the loops over a cluster cost, and look-ups in tables."""
+"""RR-4089 sections 2.2.3 and 3.1.1: microbenchmarks of cluster loops and table lookups."""
 
 from __future__ import annotations
 

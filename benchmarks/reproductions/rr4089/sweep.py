@@ -59,7 +59,7 @@ TOO_SMALL = "the claim is about 6 M subscriptions; this scale ends at {:,}"
 
 
 class Point(NamedTuple):
-    """What was measured of a matcher at a size.
+    """The measurements of one matcher at one size.
 
     Attributes
     ----------

@@ -1,1 +1,1 @@
-"""Experiments and claims of TOPSS, whose title is in `pubsub_cluster.algorithms.topss`."""
+"""Experiments and claims of TOPSS (cited in `algorithms.topss`). Start with `experiments`."""

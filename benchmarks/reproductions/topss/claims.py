@@ -1,6 +1,6 @@
-"""What TOPSS claims, in our words, and when we say that a claim holds; see `outcome.Claim`.
+"""The claims of TOPSS (Ashayer et al., 2002), paraphrased, with pass criteria.
 
-A condition begins with its kind: E exact, decided without a clock; C counted, the same on every machine; R a
+A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
 ratio of times or amounts, both sides in one run; S the shape of a curve. Thresholds are ours, about half of
 the paper's effect. n is the number of subscriptions, m of distinct predicates, n_P of predicates of one.
 """

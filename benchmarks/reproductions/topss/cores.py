@@ -1,4 +1,4 @@
-"""The matchers' cores of TOPSS's experiments on subscriptions, by the names of the command."""
+"""The matcher cores of the TOPSS subscription experiments, by name."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """TOPSS table 2: bulk loading of T4 into bit matrix, lists and a database.
 
-All take the same columns from memory. (The paper's Kdb read a file, and the others generated while they
-loaded.) Lists grow by a constant amount, as in the paper, up to `LIST_MOST`: beyond, copying takes minutes,
-and the paper has a bound only; beside them, lists that double.
+All load the same in-memory columns; in the paper, Kdb read a file and the others generated data while
+loading. Lists that grow by a constant, as in the paper, are measured only up to `LIST_MOST`, because
+copying then takes minutes. Doubling lists are measured too.
 """
 
 from __future__ import annotations

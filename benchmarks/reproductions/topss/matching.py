@@ -1,8 +1,7 @@
 """TOPSS table 1: time per event on T4 of bit matrix, lists, and a database, from values to matches.
 
-The DBMS of the paper is Kdb; here it is DuckDB, with both queries, of which the better counts, the generation
-of the query included; SQLite stands beside it up to `SQLITE_MOST`. A database is asked fewer events than the
-others, and all answers to the events that it is asked are compared.
+DuckDB replaces the paper's Kdb. The faster of the two queries counts, including query generation. SQLite is
+also measured, up to `SQLITE_MOST`. Databases get fewer events, and all their results are cross-checked.
 """
 
 from __future__ import annotations

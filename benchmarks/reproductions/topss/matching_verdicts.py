@@ -1,4 +1,4 @@
-"""Verdicts on TOPSS table 1 and section 4: how long an event takes, and what a database has to look at."""
+"""Verdicts on TOPSS table 1 and section 4: time per event and database rows examined."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What TOPSS's experiments share: interleaved times, slopes, and checks of answers."""
+"""Helpers for the TOPSS experiments: interleaved timing, slopes and result checks."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """TOPSS figure 4: memory of the association tables, and of a database, on T4.
 
-Of the counting matchers: the bytes of association tables, hits and sizes, by the lengths of their arrays; of
-a database what it says of itself. The paper's figures are the resident memory of whole processes.
+We use array sizes for the counting matchers and the database's self-reported size. The paper measures the
+resident memory of whole processes.
 """
 
 from __future__ import annotations

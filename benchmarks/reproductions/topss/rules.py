@@ -1,4 +1,4 @@
-"""Claims of TOPSS on predicates that no clock decides: slices, numbers, the bit vector, the model of data."""
+"""Untimed checks of TOPSS's claims on table slices, ids, the bit vector and the data model."""
 
 from __future__ import annotations
 
