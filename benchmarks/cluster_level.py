@@ -22,7 +22,7 @@ import psutil
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.levels import KernelsAtOnce
+from pubsub_cluster.benchmarks.levels import ParallelKernels
 from pubsub_cluster.benchmarks.measure import Answer, Run, interleaved, ratio
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.client.operations.calls import PENDING_MAX
@@ -128,7 +128,7 @@ def run_cluster(
     """
     workers = shards * replicas
     with (
-        contextlib.closing(KernelsAtOnce(kernel, workers, PASS_REPEATS)) as kernels,
+        contextlib.closing(ParallelKernels(kernel, workers, PASS_REPEATS)) as kernels,
         Cluster(shards=shards, replicas=replicas, retune_interval_s=RETUNE_INTERVAL_S) as cluster,
         cluster.client(timeout_s=120.0) as client,
     ):

@@ -178,7 +178,7 @@ class PayloadRun:
         return lambda: np.concatenate([checksums.of_rows(*one) for one in found])
 
 
-class KernelsAtOnce:
+class ParallelKernels:
     """Runs the same batches through several kernels in parallel, in forked processes.
 
     This is the baseline for a cluster with as many workers. Cores share caches and memory bandwidth, so a

@@ -104,7 +104,7 @@ def interleaved(runs: Mapping[str, Run], expected: Mapping[str, I8], passes: int
     ----------
     runs : mapping of str to Run
     expected : mapping of str to int64[n]
-        Checksum of each event, for each run (a rival may take fewer events).
+        Checksum of each event, for each run (a baseline may take fewer events).
     passes : int
         Turns; one more is made before them and not counted.
 

@@ -33,7 +33,7 @@ LOOK_EVERY_S = 0.01  # at the pipe: not before each batch, which it would hold u
 TARGET = "<= 50"
 
 
-class Punctual(Protocol):
+class ScheduledPublisher(Protocol):
     """Publishes batches on a schedule; implemented by `churn.Publisher`."""
 
     def full_speed(self, seconds: float) -> tuple[float, float]: ...
@@ -68,25 +68,25 @@ def _epoch(client: Client, made: list[Any]) -> None:
     assert client.status()["epochs"]["moves"] > moves, "the dead rows are still there"
 
 
-class Happening(NamedTuple):
+class Operation(NamedTuple):
     """A maintenance operation: `does` runs it to completion; `shape` is the new (shards, replicas)."""
 
     does: Callable[[Client, list[Any]], None]
     shape: tuple[int, int] | None = None
 
 
-def _resize(shards: int, replicas: int) -> Happening:
+def _resize(shards: int, replicas: int) -> Operation:
     def resize(client: Client, made: list[Any]) -> None:
         client.resize(shards, replicas)
 
-    return Happening(resize, (shards, replicas))
+    return Operation(resize, (shards, replicas))
 
 
 HAPPENINGS = {
-    "nothing": Happening(_nothing),
-    "a swap": Happening(_swap),
-    "a fold": Happening(_fold),
-    "an epoch": Happening(_epoch),
+    "nothing": Operation(_nothing),
+    "a swap": Operation(_swap),
+    "a fold": Operation(_fold),
+    "an epoch": Operation(_epoch),
     "a replica more": _resize(1, 3),
     "a replica less": _resize(1, 2),
     "a shard more": _resize(2, 1),
@@ -133,7 +133,7 @@ def happenings(data_dir: str, workload: str, seed: int) -> Iterator[Any]:
 
 def measure_pauses(
     client: Client,
-    publisher: Punctual,
+    publisher: ScheduledPublisher,
     batch: int,
     pipe: Any,
     note: Callable[[str], None] = lambda _: None,
@@ -143,7 +143,7 @@ def measure_pauses(
     Parameters
     ----------
     client : Client
-    publisher : Punctual
+    publisher : ScheduledPublisher
     batch : int
         Events of a batch.
     pipe : Connection
@@ -167,7 +167,7 @@ def measure_pauses(
             quiet, _ = publisher.full_speed(FULL_SPEED_S)
             before, shape = shape, happening.shape or shape
             bearable = quiet * min(1.0, speeds[shape] / speeds[before])
-            course = _Course(name, pipe)
+            course = _OperationWindow(name, pipe)
             machine.longest_s()
             seen = Pauses(publisher.on_schedule(bearable / 2 / batch, course), machine.longest_s())
             took = seen.took_us / 1e3
@@ -180,7 +180,7 @@ def measure_pauses(
     return found, speeds
 
 
-def _speeds(client: Client, publisher: Punctual) -> dict[tuple[int, int], float]:
+def _speeds(client: Client, publisher: ScheduledPublisher) -> dict[tuple[int, int], float]:
     """Return the events per second at full speed by shards and replicas."""
     speeds = {}
     for shape in SHAPES[::-1]:  # the first comes last: it is what is there afterwards
@@ -191,7 +191,7 @@ def _speeds(client: Client, publisher: Punctual) -> dict[tuple[int, int], float]
     return speeds
 
 
-class _Course:
+class _OperationWindow:
     """Starts an operation shortly after the first batch, and stops publishing shortly after it ends."""
 
     def __init__(self, name: str, pipe: Any) -> None:

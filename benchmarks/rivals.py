@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from pubsub_cluster.algorithms.rr4089.counting import Counting
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
 from pubsub_cluster.benchmarks.engines.libraries import DuckDb, Mokaccino, RuleEngine
-from pubsub_cluster.benchmarks.engines.predicates import Unfit
+from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
 from pubsub_cluster.benchmarks.engines.scan import Scan
 from pubsub_cluster.benchmarks.measure import Answer
@@ -23,7 +23,7 @@ PASS_SECONDS = 0.5
 PASS_EVENTS_MAX = 1_000
 
 
-class Rival(NamedTuple):
+class Baseline(NamedTuple):
     """A baseline's factory, ``make(rules, sample)``, and the most subscriptions to give it."""
 
     make: Callable[[Rules, Events], Any]
@@ -31,21 +31,21 @@ class Rival(NamedTuple):
 
 
 ALL = 1 << 31
-RIVALS: dict[str, Rival] = {
-    "scan": Rival(lambda rules, _: Scan(rules), ALL),
-    "counting": Rival(lambda rules, sample: TwoPhaseBaseline(Counting(), rules, sample), ALL),
-    "propagation": Rival(lambda rules, sample: TwoPhaseBaseline(Propagation(), rules, sample), ALL),
-    "propagation+prefetch": Rival(
+BASELINES: dict[str, Baseline] = {
+    "scan": Baseline(lambda rules, _: Scan(rules), ALL),
+    "counting": Baseline(lambda rules, sample: TwoPhaseBaseline(Counting(), rules, sample), ALL),
+    "propagation": Baseline(lambda rules, sample: TwoPhaseBaseline(Propagation(), rules, sample), ALL),
+    "propagation+prefetch": Baseline(
         lambda rules, sample: TwoPhaseBaseline(Propagation(PREFETCHED), rules, sample), ALL
     ),
-    "duckdb": Rival(lambda rules, _: DuckDb(rules), 1_000_000),
-    "mokaccino": Rival(lambda rules, _: Mokaccino(rules), 100_000),
-    "rule-engine": Rival(lambda rules, _: RuleEngine(rules), 1_000),
+    "duckdb": Baseline(lambda rules, _: DuckDb(rules), 1_000_000),
+    "mokaccino": Baseline(lambda rules, _: Mokaccino(rules), 100_000),
+    "rule-engine": Baseline(lambda rules, _: RuleEngine(rules), 1_000),
 }
 
 
-class RivalRun:
-    """A rival with the events of one pass.
+class BaselineRun:
+    """A baseline with the events of one pass.
 
     Parameters
     ----------
@@ -70,14 +70,14 @@ class RivalRun:
         return lambda: sums
 
 
-def make_rival(name: str, rules: Rules, sample: Events, events: Events) -> RivalRun:
-    """Make a rival with its pass.
+def make_baseline(name: str, rules: Rules, sample: Events, events: Events) -> BaselineRun:
+    """Make a baseline with its pass.
 
     Raises
     ------
-    Unfit
+    UnsupportedWorkload
         It cannot take the workload, or is not installed.
     """
     if rules.clauses_each > 1:
-        raise Unfit("conjunctions only")
-    return RivalRun(RIVALS[name].make(rules, sample), events)
+        raise UnsupportedWorkload("conjunctions only")
+    return BaselineRun(BASELINES[name].make(rules, sample), events)

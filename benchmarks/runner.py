@@ -19,10 +19,10 @@ import numpy as np
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.engines.memory_floor import Floor, lines_per_event, work_per_event
-from pubsub_cluster.benchmarks.engines.predicates import Unfit
+from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.levels import KernelRun, Loaded, PayloadRun, load
 from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved, ratio
-from pubsub_cluster.benchmarks.rivals import RIVALS, RivalRun, make_rival
+from pubsub_cluster.benchmarks.rivals import BASELINES, BaselineRun, make_baseline
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.language.arrays import I8
@@ -56,7 +56,7 @@ class Settings:
     passes : int
         Counted turns.
     rivals : tuple of str
-        Names in `RIVALS`.
+        Names in `BASELINES`.
     cluster : ClusterShape or None
         None: no cluster is measured.
     """
@@ -65,7 +65,7 @@ class Settings:
     events: int | None = None
     seed: int = 1
     passes: int = 5
-    rivals: tuple[str, ...] = tuple(RIVALS)
+    rivals: tuple[str, ...] = tuple(BASELINES)
     cluster: ClusterShape | None = None
 
 
@@ -109,7 +109,7 @@ def checked_sums(workload: Workload, rules: Rules, events: Events, run: Run) -> 
 def run_workload(
     name: str, settings: Settings, note: Callable[[str], None] = lambda _: None
 ) -> dict[str, Any]:
-    """Run a workload at kernel and engine level against its rivals; return the report.
+    """Run a workload at kernel and engine level against its baselines; return the report.
 
     Parameters
     ----------
@@ -147,15 +147,19 @@ def run_workload(
     expected: dict[str, I8] = dict.fromkeys(runs, sums)
     expected[FLOOR] = np.zeros(events.size, np.int64)
     expected[JSON] = sums[: JSON_BATCHES * BATCH]
-    skipped = _add_rivals(runs, expected, (rules, sample, events, sums), settings, note)
+    skipped = _add_baselines(runs, expected, (rules, sample, events, sums), settings, note)
     note("timing " + ", ".join(runs))
     timings = interleaved(runs, expected, settings.passes)
     report = _report(workload, loaded, timings, {"work": work, "lines": lines, "checked": checked})
     report["skipped"] = skipped
     report["frozen"] = frozen_matches(workload, events.size) is not None
-    smaller = [rival for rival in settings.rivals if RIVALS[rival].subscriptions_max < workload.subscriptions]
-    for rival in smaller:
-        report["ratios_at"].update(_smaller(rival, rules, sample, events, settings, note, skipped))
+    smaller = [
+        baseline
+        for baseline in settings.rivals
+        if BASELINES[baseline].subscriptions_max < workload.subscriptions
+    ]
+    for baseline in smaller:
+        report["ratios_at"].update(_smaller(baseline, rules, sample, events, settings, note, skipped))
     if settings.cluster is not None:
         from pubsub_cluster.benchmarks.cluster_level import run_cluster
 
@@ -176,31 +180,31 @@ def run_workload(
     return report
 
 
-def _add_rivals(
+def _add_baselines(
     runs: dict[str, Run],
     expected: dict[str, I8],
     material: tuple[Rules, Events, Events, I8],
     settings: Settings,
     note: Callable[[str], None],
 ) -> dict[str, str]:
-    """Add the rivals that take all subscriptions; return why others do not run."""
+    """Add the baselines that take all subscriptions; return why others do not run."""
     rules, sample, events, sums = material
     skipped: dict[str, str] = {}
-    for rival in settings.rivals:
-        if rules.size > RIVALS[rival].subscriptions_max:
+    for baseline in settings.rivals:
+        if rules.size > BASELINES[baseline].subscriptions_max:
             continue
-        note(f"building {rival}")
+        note(f"building {baseline}")
         try:
-            run = make_rival(rival, rules, sample, events)
-        except Unfit as reason:
-            skipped[rival] = str(reason)
+            run = make_baseline(baseline, rules, sample, events)
+        except UnsupportedWorkload as reason:
+            skipped[baseline] = str(reason)
             continue
-        runs[rival], expected[rival] = run, sums[: run.event_count]
+        runs[baseline], expected[baseline] = run, sums[: run.event_count]
     return skipped
 
 
 def _smaller(
-    rival: str,
+    baseline: str,
     rules: Rules,
     sample: Events,
     events: Events,
@@ -208,23 +212,23 @@ def _smaller(
     note: Callable[[str], None],
     skipped: dict[str, str],
 ) -> dict[str, Any]:
-    """Compare with a rival on as many subscriptions as it takes."""
-    part = rules.subset(RIVALS[rival].subscriptions_max)
-    note(f"{rival}: {part.size:,} subscriptions")
+    """Compare with a baseline on as many subscriptions as it takes."""
+    part = rules.subset(BASELINES[baseline].subscriptions_max)
+    note(f"{baseline}: {part.size:,} subscriptions")
     try:
-        other: RivalRun = make_rival(rival, part, sample, events)
-    except Unfit as reason:
-        skipped[rival] = str(reason)
+        other: BaselineRun = make_baseline(baseline, part, sample, events)
+    except UnsupportedWorkload as reason:
+        skipped[baseline] = str(reason)
         return {}
     ours = KernelRun(load(part, sample), batches_of(events))
     sums = ours.run()()
-    truth = {KERNEL: sums, rival: sums[: other.event_count]}
-    timings = interleaved({KERNEL: ours, rival: other}, truth, min(settings.passes, 3))
-    found = ratio(timings[KERNEL], timings[rival])
+    truth = {KERNEL: sums, baseline: sums[: other.event_count]}
+    timings = interleaved({KERNEL: ours, baseline: other}, truth, min(settings.passes, 3))
+    found = ratio(timings[KERNEL], timings[baseline])
     return {
-        rival: {
+        baseline: {
             "subscriptions": part.size,
-            "us_per_event": timings[rival].median,
+            "us_per_event": timings[baseline].median,
             "kernel_us_per_event": timings[KERNEL].median,
             "ratio": found[0],
             "spread": found[1:],

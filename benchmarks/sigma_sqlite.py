@@ -75,7 +75,7 @@ def queries_of(path: Path, rules: Sequence[Rule]) -> Queries:
         try:
             parsed = SigmaRule.from_dict(document.body)
             found = [_WHERE.sub("", text) for text in backend.convert(SigmaCollection([parsed]))]
-        except Exception as error:  # whatever the rival does not take is its answer
+        except Exception as error:  # whatever the baseline does not take is its answer
             refused[rule.id] = f"{type(error).__name__}: {error}"
             continue
         where = _gate(rule)

@@ -22,7 +22,7 @@ WAKES_PER_LOOK = 32  # at the pipe, which takes longer than to wake: it would be
 JOIN_S = 10.0
 
 
-class Standstill:
+class StallMonitor:
     """Controls one probe process per CPU through `pipes`."""
 
     def __init__(self, pipes: list[Connection]) -> None:
@@ -56,7 +56,7 @@ def watch(cpu: int, pipe: Connection) -> None:
 
 
 @contextlib.contextmanager
-def watching() -> Iterator[Standstill]:
+def watching() -> Iterator[StallMonitor]:
     """Have every processor watched."""
     context = multiprocessing.get_context("spawn")
     pipes, processes = [], []
@@ -68,7 +68,7 @@ def watching() -> Iterator[Standstill]:
             theirs.close()
             pipes.append(mine)
             processes.append(process)
-        yield Standstill(pipes)
+        yield StallMonitor(pipes)
     finally:
         for pipe in pipes:
             pipe.close()  # its end is the end of the process

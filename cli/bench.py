@@ -56,15 +56,15 @@ def bench(
         return
     if workload not in WORKLOADS:
         raise click.BadParameter(f"there is no workload {workload!r}; see `pubsub-cluster bench --list`")
-    from pubsub_cluster.benchmarks.rivals import RIVALS
+    from pubsub_cluster.benchmarks.rivals import BASELINES
     from pubsub_cluster.benchmarks.runner import ClusterShape, Settings, run_workload
 
-    unknown = set(rivals) - set(RIVALS) - {"none"}
+    unknown = set(rivals) - set(BASELINES) - {"none"}
     if unknown:
         raise click.BadParameter(
-            f"there is no baseline {', '.join(sorted(unknown))}; choose from {', '.join(RIVALS)}"
+            f"there is no baseline {', '.join(sorted(unknown))}; choose from {', '.join(BASELINES)}"
         )
-    chosen = tuple(rival for rival in rivals if rival != "none") if rivals else tuple(RIVALS)
+    chosen = tuple(rival for rival in rivals if rival != "none") if rivals else tuple(BASELINES)
     shape = ClusterShape(shards, replicas) if with_cluster else None
     settings = Settings(subscriptions, events, seed, passes, chosen, shape)
     report = run_workload(workload, settings, note)

@@ -6,7 +6,7 @@
   index and tries rule after rule.
 - mokaccino: a percolator in Rust, few users, but the one Python package that indexes queries.
 
-All are optional; a missing package raises `Unfit`.
+All are optional; a missing package raises `UnsupportedWorkload`.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.engines.predicates import Unfit
+from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules
 
 
 def optional(module: str) -> Any:
-    """Import a module, or raise `Unfit`."""
+    """Import a module, or raise `UnsupportedWorkload`."""
     try:
         return importlib.import_module(module)
     except ImportError as error:
-        raise Unfit(f"{module} is not installed") from error
+        raise UnsupportedWorkload(f"{module} is not installed") from error
 
 
 def disjoint_intervals(rules: Rules) -> tuple[Any, Any, Any]:
@@ -141,7 +141,7 @@ class Mokaccino:
     def __init__(self, rules: Rules) -> None:
         library = optional("mokaccino")
         if any(domain.scale for domain in rules.domains):
-            raise Unfit("mokaccino compares integers and texts, not floats")
+            raise UnsupportedWorkload("mokaccino compares integers and texts, not floats")
         self._library = library
         query = [self._query(rules, predicate) for predicate in range(len(rules.attribute))]
         self._percolator = library.Percolator()
@@ -164,7 +164,7 @@ class Mokaccino:
     def match(self, events: Events) -> Any:
         """Return the checksum of each event."""
         if (events.value == MISSING).any():
-            raise Unfit("mokaccino's NOT holds for a missing attribute")
+            raise UnsupportedWorkload("mokaccino's NOT holds for a missing attribute")
         offsets = [0]
         rows: list[int] = []
         for event in events.dictionaries():

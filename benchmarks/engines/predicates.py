@@ -19,7 +19,7 @@ POINT_VALUES_MAX = 1 << 24
 mark = leaf(checksums.mark)
 
 
-class Unfit(Exception):
+class UnsupportedWorkload(Exception):
     """A baseline cannot handle this workload; the message gives the reason."""
 
 

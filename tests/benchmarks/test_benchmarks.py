@@ -17,7 +17,7 @@ from pubsub_cluster.benchmarks import builds, checksums, drift, figures, retaine
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
-from pubsub_cluster.benchmarks.engines.predicates import Unfit
+from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.measure import interleaved
 from pubsub_cluster.benchmarks.runner import Settings, run_workload
 from pubsub_cluster.benchmarks.suite import ITEMS, TARGETS, figures_of
@@ -103,11 +103,11 @@ def test_brute_force_agrees_with_the_naive_matcher(name: str) -> None:
 def test_rivals_answer_correctly(name: str) -> None:
     workload, rules, events = small(name)
     events = events.slice(0, 25)
-    for rival in rivals.RIVALS:
+    for rival in rivals.BASELINES:
         part = rules.subset(20) if rival == "rule-engine" else rules
         try:
-            run = rivals.make_rival(rival, part, workload.events(64, first=1_000), events)
-        except Unfit:
+            run = rivals.make_baseline(rival, part, workload.events(64, first=1_000), events)
+        except UnsupportedWorkload:
             continue
         checksums.confirm(run.run()(), part, events, run.event_count)
 
