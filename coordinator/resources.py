@@ -65,7 +65,7 @@ COORDINATOR_COUNTERS = (
     "tuner_restarts",
     "generations",
 )
-_lives = itertools.count(1)  # of this process: a restore begins another one
+_lives = itertools.count(1)  # incarnations in this process; a restore starts a new one
 WORKER_COUNTERS = ("tasks", "events", "busy_us", "fallback_events")
 
 
@@ -79,7 +79,7 @@ class Resources:
     Raises
     ------
     StartError
-        Something here cannot be had; everything taken so far is given back.
+        A resource is unavailable; those already acquired are released.
     """
 
     def __init__(self, config: ClusterConfig) -> None:
@@ -108,7 +108,7 @@ class Resources:
             raise
 
     def _take(self, config: ClusterConfig) -> None:
-        # libzmq aborts the process when accept finds no descriptor free: take all that may be had.
+        # libzmq aborts when accept runs out of descriptors, so raise the limit.
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         self.data_dir = ensure_private_dir(config.data_dir)
@@ -124,7 +124,7 @@ class Resources:
         self._records_endpoint = f"ipc://{socket_path(self.data_dir, RECORDS_SOCKET_NAME)}"
         for endpoint in (self.client_endpoint, self.worker_endpoint, self._records_endpoint):
             path = Path(endpoint.removeprefix("ipc://"))
-            path.unlink(missing_ok=True)  # the lock is ours: the socket of a dead coordinator
+            path.unlink(missing_ok=True)  # we hold the lock, so this socket is stale
             self._undo.callback(_remove_socket, path, self.data_dir)
         rows_max = rows_for(config.limits.subscriptions_max)
         self.take_catalogue(CatalogueWriter(CatalogueStore.create(rows_max, self.owner, FIRST_EPOCH)))
@@ -140,14 +140,14 @@ class Resources:
 
     @fault_point("seat.take")
     def allocate_worker_slots(self, count: int) -> list[int]:
-        """Return so many indices for new workers; each has its result slots.
+        """Allocate indices and result slots for `count` new workers.
 
         Raises
         ------
         LimitError
             There would be too many workers.
         SegmentError
-            Shared memory is too small; no seat is taken.
+            Shared memory is too small; nothing is allocated.
         """
         seats = [idx for idx in range(WORKERS_MAX) if idx not in self.results][:count]
         if len(seats) < count:
@@ -172,14 +172,14 @@ class Resources:
 
     @fault_point("seat.give")
     def release_worker_slot(self, worker_idx: int) -> None:
-        """Take back what a worker had that is gone for good."""
+        """Release the result slots of a removed worker."""
         slots = self.results.pop(worker_idx, None)
         if slots is not None:
             slots.unlink()
             slots.close()
 
     def worker_setup(self, worker: Worker, schema: Schema) -> worker_wire.Setup:
-        """Return what a worker needs to begin."""
+        """Return a worker's set-up message."""
         return worker_wire.Setup(
             worker.shard_idx,
             worker.team.shards,
@@ -194,7 +194,7 @@ class Resources:
         )
 
     def tuner_setup(self, schema: Schema) -> tuner_wire.TunerSetup:
-        """Return what the tuner needs to begin."""
+        """Return the tuner's set-up message."""
         return tuner_wire.TunerSetup(
             self.slab.name,
             *self.owner,
@@ -205,21 +205,21 @@ class Resources:
 
     @fault_point("ring.create")
     def open_broadcast(self, life: bytes) -> Broadcast:
-        """Return the way to groups of listeners, with a ring of `broadcast_ring_bytes` and topics of a life.
+        """Create the multicast transport for the incarnation `life`.
 
         Raises
         ------
         SegmentError
             Shared memory is too small.
         StartError
-            The port beside that of `listen` is taken.
+            The port after the `listen` port is in use.
         """
         ring = BroadcastRing.create(self.owner, self.config.broadcast_ring_bytes)
         remote = [] if self.config.listen is None else [records_endpoint(self.config.listen)]
         return Broadcast([self._records_endpoint, *remote], ring, life)
 
     def take_catalogue(self, catalogue: CatalogueWriter) -> None:
-        """Make this the catalogue."""
+        """Switch to a new catalogue."""
         self.catalogue = catalogue
         self.catalogue_reader = CatalogueReader.of(catalogue)
 
@@ -229,7 +229,7 @@ class Resources:
         return {idx: {name: slot[name] for name in WORKER_COUNTERS} for idx, slot in found.items()}
 
     def task_of(self, worker_idx: int) -> int:
-        """Return the task that a worker is at, or was when it died; 0: none."""
+        """Return a worker's current task, or its last if it died; 0 if none."""
         return self.counters.task(1 + worker_idx)
 
     def own_counters(self) -> dict[str, int]:
@@ -238,7 +238,7 @@ class Resources:
         return {name: own[name] for name in COORDINATOR_COUNTERS}
 
     def close(self) -> None:
-        """Give everything back."""
+        """Release all resources."""
         self._undo.close()
 
     @fault_point("lock.take")
@@ -272,7 +272,7 @@ class Resources:
         self._undo.callback(path.unlink, missing_ok=True)
 
     def check_segments(self) -> None:
-        """Raise `SegmentError` when somebody has removed segments: no new worker could begin with them."""
+        """Raise `SegmentError` if segments were removed externally, since new workers need them."""
         used = {self.catalogue.name, self.slab.name, self.counters.name}
         used.update(slots.name for slots in self.results.values())
         missing = used - set(list_segments(self.cluster_id))
@@ -292,7 +292,7 @@ class Resources:
 
 
 def _remove_socket(path: Path, data_dir: Path) -> None:
-    """Remove a socket file and, where it had to stand in a short directory of its own, that."""
+    """Remove a socket file and its short-path fallback directory, if any."""
     path.unlink(missing_ok=True)
     if path.parent != Path(os.path.realpath(data_dir)):
         with contextlib.suppress(OSError):

@@ -67,13 +67,13 @@ from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
 TICK_S = 0.1
-LOOK_AROUND_S = 0.01  # finer than anything that waits for the clock
-DRAIN_S_MAX = 5.0  # what was accepted is answered before a stop, if that takes no longer
-# Many small objects are made that stay: looking through those of a million rows takes 70 ms, so that each is
-# looked at twice at most. A few hundred at once: two thousand take 0.7 ms.
+LOOK_AROUND_S = 0.01  # resolution of periodic work
+DRAIN_S_MAX = 5.0  # time allowed to finish accepted requests on stop
+# Most objects are long-lived, and a full collection takes 70 ms at a million rows, so scan each at most
+# twice. Keep young collections small: 2,000 objects take 0.7 ms.
 GC_THRESHOLDS = (250, 0, 1 << 30)
 WORK = (Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE)
-AGAIN = -1  # instead of an exit status: another life is to begin in this process
+AGAIN = -1  # returned instead of an exit status to restart in this process
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -88,7 +88,7 @@ class Coordinator:
     parent_pid : int, optional
         Stop when this process ends.
     jobs : dict of int to Job, optional
-        Of the life before in this process.
+        Maintenance jobs carried over from before a restore.
 
     Raises
     ------
@@ -248,7 +248,7 @@ class Coordinator:
         try:
             self.carry_out(self.scheduler.start())
             self.backend.spawn(TUNER, 0.0)
-            self._spawn_due(time.monotonic())  # they load and compile while the catalogue is taken over
+            self._spawn_due(time.monotonic())  # workers start up during recovery
             self.keeper.recover(self._attend_children)
             self.store.start()
             self.durable.start()
@@ -298,7 +298,7 @@ class Coordinator:
             for identity, message in self.frontend.receive():
                 self._on_client(identity, message, now_s)
         self.publishing.place_waiting(now_s)
-        if changes_due and not is_changed:  # two slices in a turn are a long time for all others
+        if changes_due and not is_changed:  # at most one slice per iteration, to bound latency
             self.changes.work()
         self.durable.work()
         self.carry_out(self.building.epochs.work())
@@ -307,7 +307,7 @@ class Coordinator:
             self._look_around(now_s)
 
     def _wait_ms(self, now_s: float) -> int:
-        """Return how long to wait for a message: until something is to be done without any."""
+        """Return the poll timeout: the time until background work is due."""
         wait_s = min(TICK_S, self.changes.wait_s(now_s), self.building.epochs.wait_s(now_s))
         return 0 if self.durable.busy else math.ceil(1_000 * wait_s)
 
@@ -319,7 +319,7 @@ class Coordinator:
             self._on_death(child, now_s)
 
     def _attend_children(self) -> bool:
-        """Serve the children alone, while the catalogue is being taken over; False: stop."""
+        """Serve only child processes during recovery; return False to stop."""
         now_s = time.monotonic()
         self._hear_children(self.backend.poll([], 0, now_s), now_s)
         self._spawn_due(now_s)
@@ -330,7 +330,7 @@ class Coordinator:
             self.scheduler.worker_spawned(worker_idx, now_s)
 
     def _look_around(self, now_s: float) -> None:
-        """Do what time alone makes due."""
+        """Run periodic work."""
         self.carry_out(self.scheduler.tick(now_s))
         self.delivery.tick(now_s)
         self.durable.tick(now_s)
@@ -344,7 +344,7 @@ class Coordinator:
         self.refusals.tick(now_s)
 
     def _close(self) -> None:
-        # Each step is taken whatever becomes of the others; the last one named is the first to run.
+        # The steps run in reverse order, even if some fail.
         with contextlib.ExitStack() as steps:
             steps.callback(self.refusals.flush)
             steps.callback(self.resources.close)
@@ -374,7 +374,7 @@ class Coordinator:
             if error.code == "bad_message":
                 self.resources.count.add("messages_refused", 1)
             frames = Reply({}, error=error).frames(message.request)
-        except Exception as error:  # also an answer that JSON cannot carry
+        except Exception as error:  # includes replies that cannot be encoded
             log.exception("request %s failed", message.op)
             frames = defect(f"the request `{message.op}` failed", error).frames(message.request)
         if frames is not None:
@@ -441,11 +441,11 @@ class Coordinator:
         }
 
     def stop(self) -> None:
-        """Answer what was accepted, then leave."""
+        """Finish accepted requests, then exit."""
         self._stopping = self._stop_asked = True
 
     def restart(self) -> None:
-        """Answer what was accepted, then begin another life in this process."""
+        """Finish accepted requests, then restart in this process."""
         self._stopping = True
 
     @fault_point("child.message")
@@ -523,7 +523,7 @@ class Coordinator:
         self.backend.spawn(TUNER, now_s + RESPAWN_DELAY_S)
 
     def carry_out(self, instructions: list[todo.Instruction]) -> None:
-        """Do what the scheduler asks for."""
+        """Execute the scheduler's instructions."""
         for instruction in instructions:
             match instruction:
                 case todo.SendWorker(worker_idx, message):
@@ -534,7 +534,8 @@ class Coordinator:
                     place = self.scheduler.workers[worker_idx].place
                     self.backend.spawn(worker_idx, time.monotonic() + delay_s, gently, place)
                 case todo.KillWorker(worker_idx):
-                    if not self.scheduler.workers[worker_idx].dismissed:  # else it starts for nothing
+                    # killing a dismissed worker is routine
+                    if not self.scheduler.workers[worker_idx].dismissed:
                         log.warning("worker %d is unresponsive or has failed; killing it", worker_idx)
                     self.backend.kill(worker_idx)
                 case todo.WorkerGone(worker_idx):

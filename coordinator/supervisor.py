@@ -24,25 +24,25 @@ from pubsub_cluster.system.process import on_stop
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
-STABLE_UPTIME_S = 30.0  # one that lived so long is not part of a series
+STABLE_UPTIME_S = 30.0  # uptime that resets the restart backoff
 POLL_S = 0.05
 log = logging.getLogger("pubsub_cluster.supervisor")
 
 
 def pause_s(quick_ends: int) -> float:
-    """Return how long to wait after so many ends in a row (at least one), each soon after its start."""
+    """Return the backoff after `quick_ends` consecutive early exits (at least one)."""
     return min(PAUSE_S_MIN * 2.0 ** min(quick_ends - 1, DOUBLINGS_MAX), PAUSE_S_MAX)
 
 
 class Supervisor:
-    """Runs one coordinator after the other.
+    """Runs a coordinator and restarts it after a crash.
 
     Parameters
     ----------
     settings : bytes
         `ClusterConfig.to_json`, encoded.
     ready_fd : int
-        Where the first coordinator tells that it is ready, or why it cannot start; closed here.
+        Receives the first coordinator's ready message or error; closed here.
     """
 
     def __init__(self, settings: bytes, ready_fd: int) -> None:

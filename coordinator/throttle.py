@@ -11,34 +11,33 @@ import math
 import time
 from collections.abc import Callable
 
-REST_S_MAX = 0.01  # whatever a slice took: whoever waits for this work waits no longer for its next slice
+REST_S_MAX = 0.01  # longest pause between slices
 RECENT_S = 1.0
 
 
 class Throttle:
-    """The pace of one kind of work.
+    """Throttles one kind of background work.
 
-    A burst is spread over a longer time than the same work where there is always more of it: everybody else
-    had room for it in their time before. So the share begins with `first_share` and grows with what this work
-    has had of the last second; when it has reached `share`, the work rests for those who wait alone.
+    The allowed CPU fraction starts at `first_share` and grows with usage over the last second. Once it
+    reaches `share`, the work pauses only when other requests are waiting.
 
     Parameters
     ----------
     first_share, share : float
-        Of the time of a processor, at first and in the long run.
+        Initial and sustained fractions of one CPU.
     is_in_use : callable
-        Tells whether anybody publishes at a moment: else there is nobody to rest for.
+        Reports whether publishers are active; otherwise there is no throttling.
     """
 
     def __init__(self, first_share: float, share: float, is_in_use: Callable[[float], bool]) -> None:
         self._first_share, self._share, self._is_in_use = first_share, share, is_in_use
-        self._recent_s = 0.0  # of this work, weighted with how recent it is
+        self._recent_s = 0.0  # exponentially decayed CPU time
         self._ended_s = self._rests_until_s = 0.0
         self._begin_s = 0.0
         self._is_burst = True
 
     def rest_s(self, now_s: float, others_wait: bool = True) -> float:
-        """Return how long it rests from a moment on, by `time.monotonic`; 0 when it is due.
+        """Return the remaining pause at the monotonic time `now_s`; 0 when work is due.
 
         Parameters
         ----------
@@ -50,11 +49,11 @@ class Throttle:
         return max(self._rests_until_s - now_s, 0.0) if rests else 0.0
 
     def begin(self) -> None:
-        """Take note that a slice begins."""
+        """Mark the start of a slice."""
         self._begin_s = time.thread_time()
 
     def end(self) -> None:
-        """Take note that the slice has ended: it rests."""
+        """Mark the end of a slice and start the pause."""
         took_s = time.thread_time() - self._begin_s
         now_s = time.monotonic()
         self._recent_s = took_s + self._recent_s * math.exp((self._ended_s - now_s) / RECENT_S)

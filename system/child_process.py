@@ -16,8 +16,8 @@ from pubsub_cluster.system.process import BACKGROUND_NICENESS
 STOP_GRACE_S = 2.0
 LOW_PRIORITY_LAUNCHER = low_priority.__file__
 THREAD_COUNTS = ("NUMBA_NUM_THREADS", "OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS")
-"""A library's further threads have the priority of the moment at which it was loaded, and wait for work at
-full speed: beside a build that gives way they would take a third of a processor from the workers."""
+"""Library thread pools keep their initial priority and spin while idle. During a low-priority build they
+would take a third of a CPU from the workers."""
 
 
 class Child:
@@ -28,9 +28,9 @@ class Child:
     module : str
     arguments : list of str
     niceness : int
-        How far behind this process it is.
+        Nice increment relative to this process.
     gently : bool
-        What it imports is behind everybody else, but not what it does then (`system.low_priority`).
+        Run its imports at low priority (`system.low_priority`).
 
     Attributes
     ----------
@@ -41,13 +41,13 @@ class Child:
     Raises
     ------
     OSError
-        The machine has no room for another process or open file; there is none.
+        The process could not be started.
     """
 
     @fault_point("child.spawn")
     def __init__(self, module: str, arguments: list[str], niceness: int, gently: bool = False) -> None:
         command = child_command(module, arguments, gently)
-        # In a group of its own: a terminal's Ctrl-C is for the coordinator, which tells its children.
+        # A separate process group, so that Ctrl-C reaches only the coordinator.
         self._process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, env=child_environment(), process_group=0
         )
@@ -72,7 +72,7 @@ class Child:
         return status
 
     def end(self, grace_s: float = STOP_GRACE_S) -> None:
-        """Wait for the process to leave, kill it after `grace_s`, collect it."""
+        """Wait for the process to exit, killing it after `grace_s`, and reap it."""
         try:
             self._process.wait(grace_s)
         except subprocess.TimeoutExpired:
@@ -88,24 +88,23 @@ def child_command(module: str, arguments: list[str], gently: bool) -> list[str]:
 
 
 def lower_child_priority(pid: int, niceness: int) -> None:
-    """Let a process that was started just now be so far behind this one.
+    """Set a new child's niceness relative to this process.
 
-    By its own doing it would be too late: until an interpreter has come to its first line, it takes tens of
-    milliseconds of a processor, in the short turns of whoever started it.
+    The parent does this because the child uses tens of milliseconds of CPU before it runs its first line.
     """
-    with contextlib.suppress(OSError):  # it has ended, or the system forbids it: it comes to an end anyway
+    with contextlib.suppress(OSError):  # best effort: already exited, or not permitted
         os.setpriority(os.PRIO_PROCESS, pid, os.getpriority(os.PRIO_PROCESS, 0) + niceness)
 
 
 def child_environment() -> dict[str, str]:
-    """Return the environment of a child: same package, nothing else from the working directory, one thread.
+    """Return a child's environment: the same package, a safe import path and single-threaded libraries.
 
-    With ``-m`` Python would look there first: a file of the operator's named like any module would be taken.
+    Otherwise ``-m`` would let files in the working directory shadow modules.
     """
     environment = dict(os.environ, PYTHONSAFEPATH="1")
     root = str(Path(__file__).parents[__name__.count(".")])  # the folder that contains the package
     named = environment.get("PYTHONPATH", "").split(os.pathsep)
-    named = [name for name in named if name]  # an empty one is that directory
+    named = [name for name in named if name]  # an empty entry means the working directory
     environment["PYTHONPATH"] = os.pathsep.join([root, *named])
     environment |= dict.fromkeys(THREAD_COUNTS, "1")
     return environment

@@ -6,7 +6,7 @@ from pathlib import Path
 
 CACHES = Path("/sys/devices/system/cpu/cpu0/cache")
 USUAL_SECOND_LEVEL_BYTES = 512 << 10
-"""Where the system does not tell, or says that there is none."""
+"""Fallback when the system reports no L2 cache."""
 _UNITS = {"K": 1 << 10, "M": 1 << 20}
 
 
@@ -16,7 +16,7 @@ def second_level_bytes(caches: Path = CACHES) -> int:
     Parameters
     ----------
     caches : Path
-        Where Linux tells of each cache of a core in a folder.
+        The sysfs directory that describes a core's caches.
     """
     for cache in sorted(caches.glob("index*")):
         try:

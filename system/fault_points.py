@@ -23,7 +23,7 @@ _Result = TypeVar("_Result")
 
 
 def fault_point(name: str) -> Callable[[Callable[_Given, _Result]], Callable[_Given, _Result]]:
-    """Mark a function: its beginning is the instant ``before.<name>``, its end ``after.<name>``."""
+    """Decorate a function with the failpoints ``before.<name>`` and ``after.<name>``."""
     if _directory is None:
         return lambda function: function
     return _watched(Path(_directory), name)

@@ -9,7 +9,7 @@ low-priority thread.
 
 import os
 import sys
-import threading  # here, not in the thread: whoever imports it first is the main thread to it before 3.13
+import threading  # before Python 3.13, the first thread to import it is taken for the main thread
 
 _errors: list[BaseException] = []
 
@@ -34,14 +34,14 @@ def _import_behind(niceness: int, parent_pid: int, module: str) -> None:
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), niceness)
         import site
 
-        site.main()  # where packages are
+        site.main()  # add site-packages
         from importlib import import_module
 
         from pubsub_cluster.system.process import die_with, lower_priority
 
-        if not die_with(parent_pid):  # what is to come may take long on a busy machine
+        if not die_with(parent_pid):  # the imports can be slow on a busy machine
             os._exit(3)
-        lower_priority(niceness)  # turns of the usual length, too
+        lower_priority(niceness)  # also resets the time slice
         import_module(module)
     except BaseException as error:
         _errors.append(error)

@@ -24,7 +24,7 @@ _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 
 
 def keep_memory() -> None:
-    """Keep freed memory of up to `KEPT_SIZE_BYTES_MAX` for the next batch; nothing where that is unknown."""
+    """Have malloc keep up to `KEPT_SIZE_BYTES_MAX` of freed memory; a no-op if unsupported."""
     option = getattr(ctypes.CDLL(None), "mallopt", None)
     if option is not None:
         option(_M_MMAP_THRESHOLD, KEPT_SIZE_BYTES_MAX)
@@ -32,11 +32,10 @@ def keep_memory() -> None:
 
 
 def use_one_heap() -> None:
-    """Have all threads take memory from the main heap; nothing where that is unknown.
+    """Make all threads use the main malloc arena; a no-op if unsupported.
 
-    By default a thread has a heap of its own, and `release_memory` returns what is free there but not its
-    end: tens of megabytes after a large build. To be called before there is another thread, and where threads
-    do not allocate at the same time.
+    `release_memory` cannot trim the top of a per-thread arena, which can hold tens of megabytes after a
+    build. Call this before starting threads, and only if they do not allocate concurrently.
     """
     option = getattr(ctypes.CDLL(None), "mallopt", None)
     if option is not None:
@@ -44,10 +43,9 @@ def use_one_heap() -> None:
 
 
 def release_memory() -> None:
-    """Return free pages of the heap to the system: a millisecond or more; nothing where that is unknown.
+    """Return free heap pages to the system, if supported; takes a millisecond or more.
 
-    numpy asks for large pages (2 MB) where it has a large array, and that stays with the addresses when the
-    array has gone: sooner or later the system would give a large page to every few bytes that are left there.
+    NumPy's huge-page advice outlives its arrays. If it stayed, a few live bytes could pin a 2 MB page.
     """
     library = ctypes.CDLL(None)
     trim = getattr(library, "malloc_trim", None)
@@ -60,10 +58,9 @@ def release_memory() -> None:
 
 
 def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:
-    """Return an array of zeros whose pages come when they are touched, for one of which few ever are.
+    """Return a zero array whose pages are allocated on first use.
 
-    `np.zeros` clears all of it where the memory is the heap's: after `keep_memory`, up to
-    `KEPT_SIZE_BYTES_MAX`.
+    After `keep_memory`, `np.zeros` touches every page of arrays up to `KEPT_SIZE_BYTES_MAX`.
 
     Parameters
     ----------
@@ -73,7 +70,7 @@ def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:
     Returns
     -------
     ndarray[count]
-        Its memory goes back to the system with it.
+        Unmapped when the array is freed.
     """
     size_bytes = count * np.dtype(dtype).itemsize
     flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
@@ -81,15 +78,15 @@ def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:
 
 
 def forget_pages(view: npt.NDArray[Any]) -> Iterator[None]:
-    """Take the pages of the map that a view is of out of this process's tables, a slice at a time.
+    """Drop the page table entries of a view's mapping, a slice at a time.
 
-    What would otherwise be done at once when the last view goes: several milliseconds for a large map. They
-    come back if they are touched. Only for shared maps: what is written to private ones would be lost.
+    This avoids a pause of several milliseconds when a large mapping is closed. Use it only on shared
+    mappings: private ones would lose their contents.
 
     Parameters
     ----------
     view : ndarray
-        Of a shared segment; nothing is done for one of the heap.
+        A view of a shared segment; heap arrays are ignored.
     """
     owner: Any = view
     while isinstance(owner, np.ndarray):
@@ -102,15 +99,15 @@ def forget_pages(view: npt.NDArray[Any]) -> Iterator[None]:
 
 
 def release_code_pages(library: str) -> None:
-    """Let go of the pages of a library's machine code, which come back from its file when they are next used.
+    """Drop a library's resident code pages; they are reloaded on demand.
 
-    Loading kernels touches some 50 MB of a compiler that nothing needs from then on. Pages of code are never
-    written, so nothing is lost. Nothing where that is unknown.
+    Loading kernels touches about 50 MB of compiler code that is not needed afterwards. A no-op if
+    unsupported.
 
     Parameters
     ----------
     library : str
-        Beginning of the name of its file.
+        Prefix of the library's file name.
     """
     advise = getattr(ctypes.CDLL(None), "madvise", None)
     if advise is None:
@@ -126,7 +123,7 @@ def _heap_start() -> int | None:
 
 
 def _mapped() -> Iterator[tuple[int, int, str, str]]:
-    """Yield first and last address, mode and name of what this process has mapped; nothing where unknown."""
+    """Yield the address range, mode and name of each mapping of this process, if available."""
     if _MAPS.exists():
         for line in _MAPS.read_text().splitlines():
             span, mode, _, _, _, *path = line.split(maxsplit=5)

@@ -20,10 +20,8 @@ from typing import NoReturn, TypeVar
 
 SHORT_SLICE_US = 100
 DEFAULT_SLICE_US = 0
-MAINTENANCE_NICENESS = (
-    10  # a tenth of what the coordinator gets of a busy processor: a snapshot comes to an end
-)
-BACKGROUND_NICENESS = 12  # a fifth of what a worker gets of a busy processor: enough to come to an end
+MAINTENANCE_NICENESS = 10  # about a tenth of the coordinator's share of a busy CPU
+BACKGROUND_NICENESS = 12  # about a fifth of a worker's share of a busy CPU
 
 T = TypeVar("T")
 _PR_SET_PDEATHSIG = 1
@@ -32,7 +30,7 @@ _SCHED_ATTR = struct.Struct("<IIQiIQQQII")  # size, policy, flags, nice, priorit
 
 
 def die_with(parent_pid: int) -> bool:
-    """Have the kernel kill this process if its parent dies before this thread; say whether it is there."""
+    """Request SIGKILL if the parent dies while this thread lives; return whether the parent is alive."""
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     return os.getppid() == parent_pid
 
@@ -46,9 +44,9 @@ def tie_to_parent(parent_pid: int) -> None:
 
 
 def on_stop(stop: Callable[[], None]) -> None:
-    """Have `stop` called when somebody ends this process: by Ctrl-C, ``kill``, or by closing its terminal.
+    """Call `stop` on SIGINT, SIGTERM or SIGHUP.
 
-    A process that was started to outlive its terminal, as by ``nohup``, goes on doing so.
+    SIGHUP stays ignored if it already is, as under ``nohup``.
     """
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
@@ -67,20 +65,20 @@ def pin_to(cpu: int | None) -> int | None:
 
 
 def set_time_slice(turn_us: int) -> bool:
-    """Ask for turns of this length on the processor, for this thread and those that it starts.
+    """Request a scheduler time slice for this thread and those it starts.
 
-    A thread that wakes displaces one that takes longer turns. Otherwise it may wait for the end of that one's
-    turn, up to about 1.5 milliseconds: twice what an event takes in all. What share it gets stays the same.
+    A waking thread preempts one with a longer slice, avoiding a wait of up to about 1.5 ms. Its CPU share is
+    unchanged.
 
     Parameters
     ----------
     turn_us : int
-        0: as long as the system has it. Linux before 6.12 knows no other.
+        0 selects the default. Other values need Linux 6.12.
 
     Returns
     -------
     bool
-        Whether the system has taken the wish.
+        Whether the system call succeeded.
     """
     number = _SCHED_SETATTR.get(platform.machine())
     if number is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
@@ -91,17 +89,16 @@ def set_time_slice(turn_us: int) -> bool:
 
 
 def lower_priority(niceness: int = BACKGROUND_NICENESS) -> None:
-    """Put this thread, and those that it starts, behind whatever else wants the processor, for good."""
+    """Permanently lower the priority of this thread and those it starts."""
     set_time_slice(DEFAULT_SLICE_US)  # a parent's may be short
     nice = max(os.getpriority(os.PRIO_PROCESS, 0), niceness)
     os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), nice)
 
 
 def gently(work: Callable[[], T]) -> T:
-    """Do some work behind whatever else wants the processor; return or raise what it does.
+    """Run `work` at low priority and return its result.
 
-    Priority belongs to a thread, and one that has lowered its own may not raise it again without privileges:
-    so another thread does the work, while this one waits.
+    An unprivileged thread cannot regain priority, so a temporary thread does the work.
     """
 
     def at_low_priority() -> T:
@@ -113,10 +110,10 @@ def gently(work: Callable[[], T]) -> T:
 
 
 def leave(exit_code: int) -> NoReturn:
-    """End this process without taking the interpreter down, which is most of what a stop would wait for.
+    """Exit immediately, skipping the slow interpreter shutdown.
 
-    The rest, unmapping, is done behind whatever else wants the processor: with a million subscriptions mapped
-    it takes tens of milliseconds, in whichever thread is the last to end.
+    All threads drop to low priority first, because unmapping a million subscriptions takes tens of
+    milliseconds in whichever thread exits last.
     """
     logging.shutdown()
     sys.stderr.flush()

@@ -19,7 +19,7 @@ def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, head
     ProtocolError, LimitError
         A count is invalid, or there would be too many workers.
     BusyError
-        Workers of the last resize have not left yet.
+        Workers of the last resize are still stopping.
     SegmentError
         Shared memory is too small; nothing is changed.
     """

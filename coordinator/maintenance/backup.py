@@ -91,7 +91,7 @@ def check_backup_path(path: Path) -> None:
 
 
 def _is_of_another_kind(path: Path) -> bool:
-    """Say whether a file is an intact snapshot, layout part or the like. A damaged backup is not."""
+    """Return whether a file is an intact snapshot, layout part or the like. A damaged backup is not."""
     try:
         with opened(path, BACKUP_KIND):
             return False

@@ -125,7 +125,7 @@ class MaintenanceService:
         Raises
         ------
         StoreError
-            The change table is damaged.
+            The change log is damaged.
         StartError
             A subscription is incompatible with the schema, limits or engine.
         """

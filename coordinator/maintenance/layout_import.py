@@ -43,7 +43,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
-    """Open the change table of a data directory, filled from the layout folder if one is given.
+    """Open the change log of a data directory, filled from the layout folder if one is given.
 
     Raises
     ------

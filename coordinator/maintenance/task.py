@@ -20,7 +20,7 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     data_dir, path : str
         `path` is the backup or statistics file.
     lineage, schema : str
-        Of the change table.
+        Of the change log.
     version : int
         The last applied change.
     next_handle : int
@@ -53,5 +53,5 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
 
     @property
     def store_path(self) -> Path:
-        """The change table."""
+        """The change log."""
         return Path(self.data_dir) / STORE_FILE

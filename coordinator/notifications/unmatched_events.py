@@ -19,13 +19,13 @@ from pubsub_cluster.protocol.messages import UNMATCHED, Buffer, notify_frames
 
 UNMATCHED_LISTENERS_MAX = 16
 UNMATCHED_PER_S_MAX = 2_000
-"""Events; as many may come at once after a second without any."""
+"""Events per second; also the burst size."""
 UNMATCHED_SIZE_BYTES_MAX = 1 << 20
-"""Of the events of one push; one that is larger alone is sent."""
+"""Event bytes per push; a single larger event is still sent."""
 
 
 class UnmatchedNotifier:
-    """Tells of events that matched nobody; without clock and sockets.
+    """Notifies listeners of unmatched events; the clock and socket are injected.
 
     Parameters
     ----------
@@ -58,7 +58,7 @@ class UnmatchedNotifier:
         Raises
         ------
         LimitError
-            There are too many, none of whom has gone.
+            The listener limit is reached, even after removing disconnected ones.
         """
         if identity not in self._listeners:
             if self.count >= UNMATCHED_LISTENERS_MAX:
@@ -75,7 +75,7 @@ class UnmatchedNotifier:
         return {"owner": UNMATCHED, "number": 0, "sequence": self._sequence}
 
     def unlisten(self, identity: bytes) -> None:
-        """Stop telling a connection; one that does not listen is no error."""
+        """Remove a listener; idempotent."""
         self._listeners.pop(identity, None)
 
     def sweep(self) -> None:
@@ -91,7 +91,7 @@ class UnmatchedNotifier:
         events_json: Callable[[list[int]], list[bytes]],
         now_s: float,
     ) -> None:
-        """Tell of a publication's events without matches, refused ones left out.
+        """Send a publication's unmatched events, excluding refused ones.
 
         Parameters
         ----------

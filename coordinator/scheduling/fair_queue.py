@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 
 class FairQueue:
-    """Numbers of batches, each in the line of somebody; the first of every line comes before any second.
+    """Batch numbers in one FIFO line per publisher, served round-robin.
 
-    Groups of small publications stand in one line, that of None: the intake is fair among their publishers.
+    Coalesced groups share the line None; `PublishQueue` ensures fairness among their publishers.
     """
 
     def __init__(self) -> None:
@@ -17,16 +17,16 @@ class FairQueue:
         self._returned: deque[int] = deque()
 
     def __bool__(self) -> bool:
-        """Say whether any waits."""
+        """Return whether any batch is queued."""
         return bool(self._returned or self._lines)
 
     def __contains__(self, line: str | None) -> bool:
-        """Say whether somebody's batch waits for its turn."""
+        """Return whether a line has a queued batch."""
         return line in self._lines
 
     @property
     def head(self) -> int:
-        """The batch whose turn it is; only while any waits."""
+        """The next batch; the queue must not be empty."""
         return self._returned[0] if self._returned else next(iter(self._lines.values()))[0]
 
     def append(self, line: str | None, batch_no: int) -> None:
@@ -34,11 +34,11 @@ class FairQueue:
         self._lines.setdefault(line, deque()).append(batch_no)
 
     def put_back(self, batch_nos: Sequence[int]) -> None:
-        """Return batches, oldest first, that had had their turn: they come before all others."""
+        """Requeue batches at the front, oldest first."""
         self._returned.extendleft(reversed(batch_nos))
 
     def pop(self) -> int:
-        """Take the batch whose turn it is."""
+        """Remove and return the next batch."""
         if self._returned:
             return self._returned.popleft()
         line, batch_nos = next(iter(self._lines.items()))
@@ -50,7 +50,7 @@ class FairQueue:
         return batch_no
 
     def remove(self, batch_no: int) -> None:
-        """Take a batch out of whichever line it stands in."""
+        """Remove a batch from its line."""
         if batch_no in self._returned:
             self._returned.remove(batch_no)
             return

@@ -17,7 +17,7 @@ from pubsub_cluster.workers import messages as wire
 
 
 class Generations:
-    """Which generations there are.
+    """The current, pending and retiring generations.
 
     Parameters
     ----------
@@ -33,7 +33,7 @@ class Generations:
     pending : int or None
         About to become current.
     is_held : bool
-        The pending one does not become current by itself.
+        Whether the pending generation needs an explicit release.
     """
 
     def __init__(self, workers: dict[int, Worker], catalogue: str) -> None:
@@ -50,7 +50,7 @@ class Generations:
         return bool(ready) and all(self.pending in worker.attached for worker in ready)
 
     def _await(self, generation: Generation, is_held: bool) -> list[Instruction]:
-        """Have a new generation mapped by everybody."""
+        """Ask all workers to map a new generation."""
         if generation.number <= max(self.generations):
             raise AssertionError(f"{generation.number} is not new; known {sorted(self.generations)}")
         self.generations[generation.number] = generation
@@ -86,7 +86,7 @@ class Generations:
             if number in (self.current, self.pending) or generation.bound_batches:
                 continue
             if any(number in worker.attaching for worker in self.workers.values()):
-                continue  # told to map it, and not yet heard of: the name must still be there
+                continue  # a worker may still attach it by name
             if number == 0 and generation.catalogue == self.generations[self.current].catalogue:
                 continue
             del self.generations[number]

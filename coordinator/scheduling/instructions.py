@@ -19,7 +19,7 @@ class SendWorker(msgspec.Struct, frozen=True, gc=False):
 
 
 class SpawnWorker(msgspec.Struct, frozen=True, gc=False):
-    """Start a process for this worker after `delay_s`; `gently` where others answer until it is ready."""
+    """Start a worker after `delay_s`; `gently` lowers its priority until it is ready."""
 
     worker_idx: int
     delay_s: float
@@ -33,20 +33,20 @@ class KillWorker(msgspec.Struct, frozen=True, gc=False):
 
 
 class WorkerGone(msgspec.Struct, frozen=True, gc=False):
-    """This worker has left for good after a resize, or never came: give back what it had."""
+    """Release the resources of a worker removed by a resize."""
 
     worker_idx: int
 
 
 class Resized(msgspec.Struct, frozen=True, gc=False):
-    """New batches are bound to a team of so many shards and replicas from now on."""
+    """A pool of this size is now active."""
 
     shards: int
     replicas: int
 
 
 class DiscardPages(msgspec.Struct, frozen=True, gc=False):
-    """Forget what this shard has answered for the batch: its task starts anew."""
+    """Discard a shard's partial results because its task restarts."""
 
     batch_no: int
     shard_idx: int
@@ -78,7 +78,7 @@ class GenerationPublished(msgspec.Struct, frozen=True, gc=False):
 
 
 class UnlinkSegment(msgspec.Struct, frozen=True, gc=False):
-    """Nobody will ask for this segment again."""
+    """Unlink a segment that is no longer needed."""
 
     segment: str
 

@@ -11,7 +11,7 @@ from pubsub_cluster.workers.messages import Counts
 
 @dataclass(slots=True)
 class Generation:
-    """One layout and who still needs it. Generation 0 is the empty layout: everything is delta."""
+    """A layout and its users. Generation 0 is the empty layout: everything is delta."""
 
     number: int
     segment: str | None
@@ -23,7 +23,7 @@ class Generation:
     dealt: dict[int, bytes] = field(default_factory=dict)  # the shard of each partition, by number of shards
 
     def shard_of_partition(self, shards: int) -> bytes:
-        """Return which of so many shards has each partition."""
+        """Return the shard of each partition for a given shard count."""
         if shards not in self.dealt:
             self.dealt[shards] = bytes(assign_partitions(self.partition_cost, shards))
         return self.dealt[shards]
@@ -41,8 +41,8 @@ def assign_partitions(partition_cost: Sequence[float], shard_count: int) -> list
     Returns
     -------
     list of int
-        Shard index of each partition. The dearest partition goes first, each to the shard with the least so
-        far; the most loaded shard gets at most 4/3 of the best possible (Graham 1969).
+        Shard index of each partition. In order of decreasing cost, each goes to the least loaded shard. The
+        maximum load is within 4/3 of the optimum (Graham 1969).
     """
     shard_of = [0] * len(partition_cost)
     loads = [(0.0, shard_idx) for shard_idx in range(shard_count)]

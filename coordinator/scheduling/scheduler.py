@@ -39,23 +39,23 @@ from pubsub_cluster.language.errors import PoisonBatchError, PubSubError
 from pubsub_cluster.workers import messages as wire
 
 KILLS_PER_TASK_MAX = 2
-STARTS_APART_S = 0.25  # in a resize: a process takes part of that before it can give way to others
+STARTS_APART_S = 0.25  # stagger starts: a new process briefly runs at normal priority
 RESPAWN_DELAY_S_MIN = 0.05
 RESPAWN_DELAY_S_MAX = 5.0
 START_S_MAX = 300.0  # a first start compiles the kernels
-STABLE_UPTIME_S = 30.0  # a worker that lived so long is not part of a crash loop
+STABLE_UPTIME_S = 30.0  # uptime that resets the restart backoff
 
 
 class Scheduler(Generations):
-    """Schedules batches on workers and generations over their lives.
+    """Assigns batches to workers and manages worker and generation life cycles.
 
     Parameters
     ----------
     shards, replicas : int
     task_timeout_s : float
-        A worker with a task that has not been heard of for so long is killed.
+        A busy worker that is silent for this long is killed.
     worker_silence_s : float
-        So is one without a task; never sooner than one with.
+        The same for an idle worker; raised to at least `task_timeout_s`.
     catalogue : str
         The first epoch's segment.
     """
@@ -79,7 +79,7 @@ class Scheduler(Generations):
     # ---- workers -------------------------------------------------------------------------------
 
     def start(self) -> list[Instruction]:
-        """Ask for every worker."""
+        """Return instructions to start every worker."""
         return [SpawnWorker(worker_idx, 0.0) for worker_idx in self.workers]
 
     def worker_spawned(self, worker_idx: int, now_s: float) -> None:
@@ -90,9 +90,9 @@ class Scheduler(Generations):
         worker.tell(now_s, "spawned")
 
     def worker_hello(self, worker_idx: int, setup: wire.Setup, now_s: float) -> list[Instruction]:
-        """The process speaks: give it its setup and every generation that is in use.
+        """Send a newly connected worker its set-up and all generations in use.
 
-        The empty generation is over the first catalogue, also when its batches are the only ones left there.
+        Generation 0 always refers to the first catalogue segment.
         """
         worker = self.workers[worker_idx]
         if worker.dismissed:
@@ -116,11 +116,11 @@ class Scheduler(Generations):
         return self._advance() + self._retire() + self._schedule(now_s)
 
     def worker_heard(self, worker_idx: int, now_s: float) -> None:
-        """Any sign of life."""
+        """Record a heartbeat."""
         self.workers[worker_idx].heard_at_s = now_s
 
     def worker_died(self, worker_idx: int, at_task: int, now_s: float) -> list[Instruction]:
-        """The process is gone, at this task or (0) at none: a new one is asked for, its tasks wait again."""
+        """Restart a dead worker and requeue its tasks; `at_task` is the one it was running, or 0."""
         worker = self.workers[worker_idx]
         out: list[Instruction] = []
         runs = list(worker.running.values())
@@ -162,31 +162,31 @@ class Scheduler(Generations):
         return out + self._advance() + self._retire() + self._schedule(now_s)
 
     def tick(self, now_s: float) -> list[Instruction]:
-        """Find workers that hang: idle ones speak every second, those that start have their time."""
+        """Kill workers that exceed their start-up, task or heartbeat timeout."""
         out: list[Instruction] = []
         for worker in self.workers.values():
             patience_s = self.task_timeout_s if worker.running else self.idle_silence_s
             patience_s = patience_s if worker.ready or worker.dismissed else START_S_MAX
             if worker.alive and now_s - worker.heard_at_s > patience_s:
-                worker.heard_at_s = now_s  # told once, its death follows
+                worker.heard_at_s = now_s  # avoid repeating the kill
                 out.append(KillWorker(worker.worker_idx))
         return out
 
     # ---- resizing ------------------------------------------------------------------------------
 
     def resize(self, shards: int, replicas: int, seats: list[int]) -> list[Instruction]:
-        """Change the number of workers; every batch is answered by the team that it was accepted for.
+        """Change the number of workers; accepted batches finish on their original pool.
 
         Parameters
         ----------
         shards, replicas : int
         seats : list of int
-            Indices that no worker has, as many as `PoolManager.missing` says.
+            Free worker indices; `PoolManager.missing` gives the number needed.
 
         Raises
         ------
         BusyError
-            Workers of the last resize have not left yet.
+            Workers of the last resize are still stopping.
         """
         new = self.crew.resize(shards, replicas, seats)
         spawned: list[Instruction] = [
@@ -226,7 +226,7 @@ class Scheduler(Generations):
         partition_cost: list[float],
         new_catalogue: str = "",
     ) -> list[Instruction]:
-        """A generation is complete in its segment: have it mapped by everybody.
+        """Ask all workers to map a newly built generation.
 
         One over a new catalogue is held until `let_go` or `withdraw`.
         """
@@ -244,19 +244,19 @@ class Scheduler(Generations):
         return self._advance() + self._retire() + self._schedule(now_s)
 
     def let_go(self) -> list[Instruction]:
-        """The rows of the generation that was held are the catalogue's now."""
+        """Release the held generation after the catalogue cutover."""
         self.is_held = False
         return self._advance()
 
     def withdraw(self) -> list[Instruction]:
-        """The generation that was held will never be used."""
+        """Abandon the held generation."""
         self.pending, self.is_held = None, False
         return self._retire()
 
     def layout_refused(self, worker_idx: int, number: int, now_s: float) -> list[Instruction]:
-        """A worker cannot map a generation: one that nobody uses yet is given up, by all of them.
+        """Handle a failure to map a generation, abandoning it if it is not in use yet.
 
-        A worker that cannot map one in use, or one that is held, is of no use for it, and starts anew.
+        If it is in use or held, the worker is restarted instead.
         """
         worker = self.workers[worker_idx]
         worker.attaching.discard(number)
@@ -284,7 +284,7 @@ class Scheduler(Generations):
     ) -> tuple[int, list[Instruction]]:
         """Bind a batch to a moment (counts, version and time) and queue its tasks; return its number.
 
-        It takes turns with those of other lines: a publisher's, or None for what comes from the intake.
+        `line` is the publisher, or None for a batch from `PublishQueue`.
         """
         batch_no = self._next_batch_no
         self._next_batch_no += 1
@@ -299,9 +299,9 @@ class Scheduler(Generations):
 
     @property
     def has_room(self) -> bool:
-        """True when a batch from the intake would go out at once, or next after other lines' batches.
+        """Whether a batch from `PublishQueue` would run now or be next in its line.
 
-        It is enough that one waits: the longer the others, the more small publications it has.
+        Only one is queued at a time, so that the remaining publications coalesce further.
         """
         team, current = self.crew.team, self.current
         for shard_idx, queue in enumerate(team.queues):
@@ -328,7 +328,7 @@ class Scheduler(Generations):
     def page_refused(
         self, worker_idx: int, task_id: int, error: PubSubError, now_s: float
     ) -> list[Instruction]:
-        """A page cannot be kept: the batch is refused, and the worker must not keep its answer either."""
+        """Refuse the batch and have the worker discard its result."""
         forget: list[Instruction] = [SendWorker(worker_idx, wire.Forget(task_id))]
         return forget + self.task_failed(worker_idx, task_id, error, now_s)
 

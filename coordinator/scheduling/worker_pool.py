@@ -37,7 +37,7 @@ class Worker:
     shard_idx: int
     replica_idx: int
     alive: bool = False
-    greeted: bool = False  # has said hello in this life: before that it must not be spoken to
+    greeted: bool = False  # messages may be sent only after its hello
     ready: bool = False
     attached: set[int] = field(default_factory=set)
     attaching: set[int] = field(default_factory=set)
@@ -48,22 +48,22 @@ class Worker:
     started_at_s: float = 0.0
     heard_at_s: float = 0.0
     surplus: bool = False  # takes no more tasks and leaves after those it has
-    dismissed: bool = False  # was told to leave; its end is no accident
+    dismissed: bool = False  # asked to exit, so its death is expected
     story: deque[str] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
 
     @property
     def place(self) -> int:
-        """Its place among the workers of its team, from 0."""
+        """Zero-based position in its pool."""
         return self.replica_idx * self.team.shards + self.shard_idx
 
     def tell(self, now_s: float, what: str) -> None:
-        """Remember an event, for the day something goes wrong."""
+        """Append to the worker's diagnostic history."""
         self.story.append(f"{now_s:.6f} {what}")
 
 
 @dataclass(slots=True, eq=False)
 class WorkerPool:
-    """Workers that divide the catalogue among so many shards.
+    """Workers that share one division of the catalogue into shards.
 
     Attributes
     ----------
@@ -71,9 +71,9 @@ class WorkerPool:
     queues : list of FairQueue
         By shard: batches whose task waits for a worker.
     replicas : list of list of Worker
-        By shard: who may take its tasks.
+        The workers of each shard.
     bound_batches : int
-        Unanswered batches that were accepted for this team.
+        Batches in flight on this pool.
     """
 
     shards: int
@@ -83,12 +83,12 @@ class WorkerPool:
 
     @classmethod
     def of(cls, shards: int) -> WorkerPool:
-        """Return a team without workers."""
+        """Return an empty pool."""
         return cls(shards, [FairQueue() for _ in range(shards)], [[] for _ in range(shards)])
 
     @property
     def members(self) -> list[Worker]:
-        """Everybody who may take tasks."""
+        """All workers in the pool."""
         return [worker for workers in self.replicas for worker in workers]
 
     @property
@@ -97,7 +97,7 @@ class WorkerPool:
         return len(self.replicas[0])
 
     def grow(self, replicas: int, seats: list[int]) -> list[Worker]:
-        """Add workers up to so many replicas; `seats` are the indices of new ones. Return these."""
+        """Grow to `replicas` using the worker indices `seats`; return the new workers."""
         new: list[Worker] = []
         for replica_idx in range(self.replica_count, replicas):
             for shard_idx, workers in enumerate(self.replicas):
@@ -107,7 +107,7 @@ class WorkerPool:
         return new
 
     def shrink(self, replicas: int) -> list[Worker]:
-        """Let go of all replicas but the first so many; return their workers."""
+        """Shrink to `replicas`; return the removed workers."""
         surplus = [worker for workers in self.replicas for worker in workers[replicas:]]
         for workers in self.replicas:
             del workers[replicas:]
@@ -126,7 +126,7 @@ class WorkerPool:
 
 
 class PoolManager:
-    """All workers: those of the team in force, of the one that is to take over, and those that leave.
+    """Tracks the active pool, its successor during a resize, and draining workers.
 
     Parameters
     ----------
@@ -135,14 +135,14 @@ class PoolManager:
     Attributes
     ----------
     team : WorkerPool
-        What new batches are bound to.
+        The active pool.
     next_team : WorkerPool or None
-        Takes over when all its workers are ready.
+        Becomes active when all its workers are ready.
     teams : list of WorkerPool
-        Those with workers.
+        All pools that still have workers.
     workers : dict of int to Worker
     leaving : list of Worker
-        Surplus replicas, and the workers of teams that were replaced.
+        Surplus replicas and the workers of replaced pools.
     """
 
     def __init__(self, shards: int, replicas: int) -> None:
@@ -155,7 +155,7 @@ class PoolManager:
 
     @property
     def resizing(self) -> tuple[int, int] | None:
-        """Shards and replicas of the team that is to take over, None without one."""
+        """Shards and replicas of the next pool, or None."""
         return (self.next_team.shards, self.next_team.replica_count) if self.next_team else None
 
     def missing(self, shards: int, replicas: int) -> int:
@@ -190,18 +190,18 @@ class PoolManager:
         return new
 
     def take_over(self) -> None:
-        """Put the next team in force; the present one leaves with its last batch."""
+        """Activate the next pool and start draining the current one."""
         assert self.next_team is not None
         self.leaving += self.team.members
         self.team, self.next_team = self.next_team, None
 
     def is_over(self, worker: Worker) -> bool:
-        """Say whether a worker is leaving and not needed any more."""
+        """Return whether a worker is leaving and not needed any more."""
         is_idle = not worker.running and (worker.surplus or not worker.team.bound_batches)
         return is_idle and worker in self.leaving
 
     def dispensable(self) -> list[Worker]:
-        """Return the workers that leave and have nothing left to do, and have not been told so."""
+        """Return the drained workers that have not been dismissed yet."""
         return [worker for worker in self.leaving if not worker.dismissed and self.is_over(worker)]
 
     def gone(self, worker: Worker) -> None:
@@ -218,7 +218,7 @@ class Batch(msgspec.Struct):
     batch_no: int
     team: WorkerPool
     generation: int
-    moment: tuple[Counts, int, int]  # what the catalogue holds, its version, the time
+    moment: tuple[Counts, int, int]  # catalogue counts, version and timestamp
     chunk_idx: int
     waiting: set[int]
     is_group: bool = False

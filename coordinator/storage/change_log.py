@@ -45,7 +45,7 @@ _SELECT_ONE = "SELECT body, crc FROM changes WHERE first_version <= ? ORDER BY f
 
 
 class Committed(NamedTuple):
-    """The fate of one group: `error` is None when it is durable."""
+    """The outcome of one group; `error` is None when it is durable."""
 
     group_id: int
     error: StoreError | None
@@ -61,7 +61,7 @@ class Origin(NamedTuple):
     first_item : int
         The first item of the request that the group is about.
     refused : bytes or None
-        As JSON, the errors of items that were refused by their index in the group's items; None without any.
+        JSON of the refused items' errors, by index in the group; None if there are none.
     """
 
     request: str | None
@@ -81,14 +81,14 @@ class _Group(NamedTuple):
 
 
 class LogEnd(NamedTuple):
-    """The last version of a table, and the largest handle among what compaction has taken out of it."""
+    """The log's last version, and the largest handle removed by compaction."""
 
     version: int
     handle: int
 
 
 class ChangeLog:
-    """The change table of one data directory.
+    """The change log of one data directory.
 
     Parameters
     ----------
@@ -99,14 +99,15 @@ class ChangeLog:
     Raises
     ------
     StoreError
-        When the file cannot be opened, is damaged, is of another format, or has lost acknowledged changes.
+        When the file cannot be opened, is damaged, has an unsupported format, or has lost acknowledged
+        changes.
 
     Attributes
     ----------
     lineage : str
-        Names this history of changes; a restored table has another one.
+        Identifies this history of changes; a restore creates a new one.
     end : LogEnd
-        When it was opened.
+        The end of the log when it was opened.
     marks : Watermarks
     """
 
@@ -115,7 +116,7 @@ class ChangeLog:
         self._durability = durability
         self._file = SqliteFile(self.path, durability, "change log")
         self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._disconnect)
-        self._connection: sqlite3.Connection | None = None  # the thread's
+        self._connection: sqlite3.Connection | None = None  # owned by the commit thread
         self._next_group_id = 1
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         with self._file.explained("opened"), contextlib.closing(self._connect()) as connection:
@@ -132,7 +133,7 @@ class ChangeLog:
         return self._thread.wake_fd
 
     def replay(self, after: int = 0) -> Iterator[Change]:
-        """Yield every durable change behind version `after`, in version order."""
+        """Yield every durable change later than version `after`, in order."""
         with self.reading() as connection:
             for body, crc in connection.execute(_SELECT, (after,)):
                 changes = decode_changes(body, crc, self.path)
@@ -172,7 +173,7 @@ class ChangeLog:
             connection.execute("INSERT OR REPLACE INTO meta VALUES ('schema', ?)", (schema_json,))
 
     def is_empty(self) -> bool:
-        """Tell whether no change was ever made."""
+        """Return whether no change was ever made."""
         with self.reading() as connection:
             return self._end(connection).version == 0
 
@@ -186,7 +187,7 @@ class ChangeLog:
         Raises
         ------
         StoreError
-            When too many groups wait already.
+            The commit queue is full.
         """
         group_id = self._next_group_id
         self._thread.put(
@@ -196,7 +197,7 @@ class ChangeLog:
         return group_id
 
     def poll(self) -> list[Committed]:
-        """Return the groups whose fate is known since the last call."""
+        """Return the groups completed since the last call."""
         return self._thread.poll()
 
     def resume(self) -> None:
@@ -217,7 +218,7 @@ class ChangeLog:
                 self.marks.committed(groups[-1].last_version)
             except StoreError as error:
                 self._failure = error
-            except Exception as error:  # the thread must live: its groups fail, nothing waits for ever
+            except Exception as error:  # fail the groups but keep the thread alive
                 self._failure = StoreError("the change log could not be written", seen=repr(error))
         return self._reports(groups)
 
@@ -250,12 +251,12 @@ class ChangeLog:
         )
         if self._durability == "full":
             raise lost
-        log.error("%s", lost)  # a loss of power may cost as much
+        log.error("%s", lost)  # possible after a power loss at this durability level
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
-        """Give a connection to read from; raises `StoreError` when the file cannot be read, or is another."""
-        self._file.check()  # SQLite would make one where there is none
+        """Yield a read connection; raises `StoreError` if the file is unreadable or was replaced."""
+        self._file.check()  # SQLite would silently create a missing file
         with self._file.explained("read"), contextlib.closing(self._connect()) as connection:
             yield connection
 

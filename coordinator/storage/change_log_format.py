@@ -30,18 +30,18 @@ _LATER_COLUMNS = {
 
 
 def meta(connection: sqlite3.Connection, key: str) -> str | None:
-    """Return one of the facts beside the changes."""
+    """Return a value from the ``meta`` table."""
     row = connection.execute("SELECT value FROM meta WHERE key = ?", (key,)).fetchone()
     return str(row[0]) if row else None
 
 
 def prepare(connection: sqlite3.Connection) -> None:
-    """Make the tables, or those of an older format present ones.
+    """Create the tables or migrate them to the current format.
 
     Raises
     ------
     StoreError
-        They are of another format.
+        The format is unsupported.
     """
     connection.executescript(_TABLES)
     with connection:

@@ -11,25 +11,25 @@ from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 
 AHEAD_US_MAX = 1_000_000
-"""From here on an operator is told that the machine's clock is behind."""
+"""Warn when the system clock is this far behind the stored time."""
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class Clock:
-    """Microseconds since the epoch that never run backwards; taken from the batch where that is allowed.
+    """A non-decreasing clock in microseconds since the Unix epoch.
 
     Parameters
     ----------
     injected : bool
-        The time is taken from the batches, anew in each life.
+        Take the time from batches; it resets on restart.
     marks : Watermarks, optional
-        Keeps the clock's latest reading for the next life.
+        Persists the latest reading across restarts.
 
     Attributes
     ----------
     last_us : int
-        The latest that it has told.
+        The latest reading.
     """
 
     def __init__(self, injected: bool, marks: Watermarks | None = None) -> None:
@@ -56,7 +56,7 @@ class Clock:
         return self.last_us
 
     def check(self, given: Any) -> None:
-        """Raise `ProtocolError` unless `given` may stand in a batch's `at` field."""
+        """Raise `ProtocolError` unless `given` is a valid `at` field."""
         if given is not None and not self._injected:
             raise ProtocolError(
                 "`at` is not allowed: this cluster uses its own clock",
@@ -68,7 +68,7 @@ class Clock:
 
 
 def check_timestamp(name: str, given: Any) -> None:
-    """Raise `ProtocolError` unless `given` may stand in a batch's field that is an instant."""
+    """Raise `ProtocolError` unless `given` is a valid timestamp."""
     if type(given) is not int or not INT64_MIN <= given < INT64_MAX:
         raise ProtocolError(f"`{name}` must be a 64-bit integer", seen=given)
 

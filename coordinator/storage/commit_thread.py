@@ -21,14 +21,14 @@ Report = TypeVar("Report")
 
 
 class CommitThread(Generic[Work, Report]):
-    """One thread, its queue and its reports.
+    """A commit thread with a bounded work queue and a result queue.
 
     Parameters
     ----------
     name : str
-        Of the thread, and in errors: what waits for the disk.
+        Names the thread, and the queued items in error messages.
     queued_max : int
-        Pieces of work that may wait.
+        Queue capacity.
     do : callable
         ``do(works) -> reports``, in the thread: carries out all that had queued up, in order. It must not
         raise.
@@ -58,7 +58,7 @@ class CommitThread(Generic[Work, Report]):
         self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
     def start(self) -> None:
-        """Begin to work."""
+        """Start the thread."""
         self._thread = threading.Thread(target=self._run, name=self._name, daemon=True)
         self._thread.start()
 
@@ -68,7 +68,7 @@ class CommitThread(Generic[Work, Report]):
         Raises
         ------
         StoreError
-            Too much waits already.
+            The queue is full.
         """
         try:
             self._queue.put_nowait(work)
@@ -91,7 +91,7 @@ class CommitThread(Generic[Work, Report]):
         return found
 
     def close(self) -> None:
-        """Do what is queued and end the thread; `poll` still gives the last reports."""
+        """Drain the queue and stop the thread; `poll` still returns the last results."""
         if self._thread is not None:
             self._queue.put(None)
             self._thread.join()

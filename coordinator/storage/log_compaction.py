@@ -36,18 +36,18 @@ _META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 
 
 class LiveChanges(NamedTuple):
-    """What counts of a table's changes up to a version.
+    """The changes that define the live subscriptions at a version.
 
     Attributes
     ----------
     version : int
-        Up to which it was read.
+        The last version read.
     last_version : int
-        The last one that was ever given, as far as the table tells.
+        The highest version ever assigned, according to the log.
     total : int
         Changes in the table.
     live : int64[n]
-        Versions of those that count, ascending.
+        Versions of the live changes, ascending.
     handles : int64[n]
         Their handles.
     next_handle : int
@@ -77,7 +77,7 @@ def groups(connection: sqlite3.Connection, path: Path, version: int) -> Iterator
 
 
 def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> LiveChanges:
-    """Read the table up to a version; say what of it counts.
+    """Scan the log up to `version` and return its live changes.
 
     Raises
     ------
@@ -134,18 +134,18 @@ def _kept(changes: list[Change], found: LiveChanges) -> list[Change]:
 
 
 def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> int:
-    """Take what does not count out of the table, unless that is little; return how many changes went."""
+    """Delete superseded changes if there are enough of them; return the number deleted."""
     dead = found.total - len(found.live)
     if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total):
         return 0
-    connection.execute("PRAGMA synchronous = NORMAL")  # nobody waits for it, and its order is kept
+    connection.execute("PRAGMA synchronous = NORMAL")  # only write order matters here
     connection.isolation_level = None
     firsts: list[int] = []
     waiting: list[Change] = []
     for first, changes in list_of_firsts(connection, path, found):
         kept = _kept(changes, found)
         if len(kept) == len(changes) and not waiting and len(kept) >= GROUP_CHANGES // 2:
-            continue  # as it should be
+            continue  # nothing to compact
         firsts.append(first)
         waiting += kept
         if len(waiting) >= GROUP_CHANGES or len(firsts) >= GROUP_CHANGES:
@@ -160,7 +160,7 @@ def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> i
 def list_of_firsts(
     connection: sqlite3.Connection, path: Path, found: LiveChanges
 ) -> Iterator[tuple[int, list[Change]]]:
-    """Yield groups as `groups` does, each read by itself: the table changes meanwhile."""
+    """Like `groups`, but with one query per group, so that the log can be modified meanwhile."""
     listed = connection.execute(
         "SELECT first_version FROM changes WHERE last_version <= ? ORDER BY 1", (found.version,)
     ).fetchall()
@@ -188,7 +188,7 @@ def _rewrite(
 def _replace(
     connection: sqlite3.Connection, firsts: list[int], kept: list[Change], found: LiveChanges
 ) -> None:
-    # What no change tells any more: neither a version nor a handle is ever given twice.
+    # Keep the high-water marks, so that deleted versions and handles are not reused.
     connection.executemany(
         _META, [("version", str(found.last_version)), ("handle", str(found.next_handle - 1))]
     )

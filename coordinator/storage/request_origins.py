@@ -17,7 +17,7 @@ from pubsub_cluster.shm.files.change_groups import Change, decode_changes
 
 REQUEST_SIZE_BYTES_MAX = 1_024
 RECALLED_GROUPS_MAX = 4_096
-RECALLED_SIZE_BYTES_MAX = 32 << 20  # of their changes, which a start steps over
+RECALLED_SIZE_BYTES_MAX = 32 << 20  # limits the change data scanned at start-up
 _RECENT = """
 SELECT request, first_item, refused, first_version, length(body) FROM changes
 WHERE request IS NOT NULL ORDER BY first_version DESC LIMIT ?
@@ -36,13 +36,13 @@ def origin_of(op: str, request: str, first_item: int, results: list[dict[str, An
 
 
 class RecoveredRequests:
-    """The requests whose changes are the last in a change table, as of a start.
+    """The most recent requests found in the change log at start-up.
 
     Parameters
     ----------
     store : ChangeLog
     answer : callable
-        Returns what is answered for the item that a change was made for.
+        Reconstructs an item's result from its change.
 
     Raises
     ------
@@ -63,7 +63,7 @@ class RecoveredRequests:
                     return
 
     def results(self, op: str, request: str, first_item: int) -> list[dict[str, Any]] | None:
-        """Return what is answered for the items of a request from one on; None when that is not known.
+        """Return the recovered results starting at `first_item`, or None if unknown.
 
         Raises
         ------
@@ -90,9 +90,9 @@ class RecoveredRequests:
         ]
 
     def stop_before_known(self, op: str, request: str, first_item: int, stop: int) -> int:
-        """Return where a slice of a request ends: at `stop`, or where a group begins that is known.
+        """Return `stop`, or the start of an earlier group that is already committed.
 
-        Slices of which every item was refused are not in the table, and those of this life have other sizes.
+        Fully refused slices are not logged, and slice sizes differ after a restart.
         """
         known = self._groups.get(f"{op} {request}", {}) if self._groups else {}
         return min([stop, *(first for first in known if first > first_item)])

@@ -18,12 +18,12 @@ from pubsub_cluster.language.schema.extensions import is_extension
 
 
 def with_stored_schema(config: ClusterConfig, store: ChangeLog) -> ClusterConfig:
-    """Return `config` with the schema that is in force for this data directory, and remember it.
+    """Return `config` with the effective schema, and store that schema.
 
     Raises
     ------
     StartError
-        Another schema was given than the one under which subscriptions were made.
+        The given schema conflicts with that of the stored subscriptions.
     """
     stored = store.stored_schema()
     schema = None if stored is None else Schema.from_json(orjson.loads(stored))

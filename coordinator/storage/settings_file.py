@@ -23,17 +23,17 @@ log = logging.getLogger(__name__)
 
 
 class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What an operator has set.
+    """The persisted tuning settings.
 
     Attributes
     ----------
     values : dict of str to float
-        By name; what is not here has its default.
+        Overrides by name.
     is_frozen : bool
     tables : tuple of FrozenTable or None
-        Those that are frozen; None while none are known.
+        The frozen tables, once known.
     statistics : ImportedStatistics or None
-        Those that tables are chosen by; None: by a sample of the events that come.
+        Imported statistics; None uses a sample of live events.
     """
 
     values: dict[str, float] = {}
@@ -43,7 +43,7 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def read_settings(data_dir: Path) -> Settings:
-    """Return what was kept; nothing without a file, or, with a warning, where it cannot be understood."""
+    """Return the stored settings, or defaults if the file is missing or (with a warning) invalid."""
     path = data_dir / SETTINGS_FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=Settings)
@@ -55,7 +55,7 @@ def read_settings(data_dir: Path) -> Settings:
 
 
 def write_settings(data_dir: Path, settings: Settings) -> None:
-    """Keep settings, durably; what was kept before stays when this fails.
+    """Save the settings atomically and durably.
 
     Raises
     ------

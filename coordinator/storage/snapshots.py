@@ -37,12 +37,12 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class SnapshotInfo(NamedTuple):
-    """What a snapshot says of itself.
+    """A snapshot's metadata.
 
     Attributes
     ----------
     lineage : str
-        Of the change table that it belongs to.
+        Of the change log that it belongs to.
     version : int
         The last change that is in it.
     next_handle : int
@@ -76,7 +76,7 @@ class Snapshot(NamedTuple):
 
 
 def snapshot_path(data_dir: Path, version: int, lineage: str) -> Path:
-    """Return where the snapshot of a version stands."""
+    """Return the path of a version's snapshot."""
     return data_dir / SNAPSHOT_DIR / f"{version:020d}-{lineage[:8]}{SUFFIX}"
 
 
@@ -88,12 +88,12 @@ def write_snapshot(
     row_version: I8,
     metadata: Mapping[str, bytes],
 ) -> int:
-    """Write a snapshot, take away those that are older than the one before; return its size in bytes.
+    """Write a snapshot, keep only it and its predecessor, and return its size in bytes.
 
     Raises
     ------
     OSError
-        The disk is full, say; the other snapshots are as they were.
+        The write failed; other snapshots are unchanged.
     """
     folder = data_dir / SNAPSHOT_DIR
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -127,14 +127,14 @@ def _paths(data_dir: Path) -> list[Path]:
 
 
 def oldest_version(data_dir: Path, lineage: str) -> int | None:
-    """Return the version of the oldest snapshot of a table: what came after it has to stay in the table."""
+    """Return the version of the oldest snapshot; later changes must stay in the log."""
     mine = [path for path in _paths(data_dir) if path.name.endswith(f"-{lineage[:8]}{SUFFIX}")]
     return int(mine[-1].name.partition("-")[0]) if mine else None
 
 
 @fault_point("snapshot.foreign")
 def remove_foreign(data_dir: Path, lineage: str) -> None:
-    """Take away what was half written or restored, and snapshots of another lineage: their table is gone."""
+    """Remove partial files, restore leftovers and snapshots of other lineages."""
     for path in data_dir.glob(f"{RESTORE_FILE}*"):
         path.unlink(missing_ok=True)
     for path in (data_dir / SNAPSHOT_DIR).glob(f"{SNAPSHOT_PATTERN}*"):
@@ -144,12 +144,12 @@ def remove_foreign(data_dir: Path, lineage: str) -> None:
 
 @contextlib.contextmanager
 def newest_snapshot(data_dir: Path, lineage: str, schema: str, end: int) -> Iterator[Snapshot | None]:
-    """Give the newest snapshot that can be used, None when there is none; valid within the context.
+    """Yield the newest usable snapshot, or None; valid within the context.
 
     Parameters
     ----------
     lineage, schema : str
-        Of the change table.
+        Of the change log.
     end : int
         Its last version.
     """
@@ -207,7 +207,7 @@ def _check(file: PackedFile, found: Snapshot, lineage: str, schema: str, end: in
 
 
 def _extends(schema: Any, made_under: Any) -> bool:
-    """Whether rows mean under a schema what they meant under the one that they were made under."""
+    """Return whether `schema` is an extension of `made_under`."""
     if schema is None or made_under is None:
         return False
     return is_extension(Schema.from_json(schema), Schema.from_json(made_under))

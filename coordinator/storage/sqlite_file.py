@@ -11,7 +11,7 @@ from pathlib import Path
 from pubsub_cluster.language.errors import StoreError
 
 BUSY_TIMEOUT_S = 5.0
-WAL_SIZE_BYTES_KEPT = 64 << 20  # readers may hold it up, and let it grow
+WAL_SIZE_BYTES_KEPT = 64 << 20  # long reads can make the WAL grow
 
 
 class SqliteFile:
@@ -33,7 +33,7 @@ class SqliteFile:
         self._inode = -1
 
     def opened(self) -> None:
-        """Remember which file this is, once it is there."""
+        """Record the file's inode for `check`."""
         self._inode = os.stat(self.path).st_ino
 
     def connect(self) -> sqlite3.Connection:
@@ -45,7 +45,7 @@ class SqliteFile:
         return connection
 
     def check(self) -> None:
-        """Refuse to write into a file that no restart would find again; raises `StoreError`."""
+        """Raise `StoreError` if the file was removed or replaced, since writes would be lost."""
         try:
             found = os.stat(self.path).st_ino
         except OSError:

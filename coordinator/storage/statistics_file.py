@@ -32,12 +32,12 @@ class ImportedStatistics(msgspec.Struct, frozen=True, forbid_unknown_fields=True
     Attributes
     ----------
     file : str
-        Name there.
+        File name in the data directory.
     source : str
-        Where they were brought from.
+        Original path.
     events, sampled_events : int
     made_us, imported_us : int
-        When they were counted, and brought.
+        When they were computed and imported.
     """
 
     file: str
@@ -83,13 +83,13 @@ def copy_statistics(given: Path, data_dir: Path, schema_json: str) -> dict[str, 
         facts["events"],
         facts["sampled"],
         facts["about"].get("made_us", 0),
-        time.time_ns() // 1_000,  # told to operators, and compared with nothing
+        time.time_ns() // 1_000,  # for display only
     )
     return dict(msgspec.to_builtins(imported))
 
 
 def remove_statistics(data_dir: Path, keep: str | None) -> None:
-    """Remove copies, all but one; what cannot be removed stays."""
+    """Remove all copies except `keep`; best effort."""
     for path in data_dir.glob(f"{PREFIX}*"):
         if path.name != keep:
             with contextlib.suppress(OSError):
@@ -105,7 +105,7 @@ def _copy(source: Path, part: Path) -> None:
 
 
 def _checked(path: Path, source: Path, schema_json: str) -> dict[str, Any]:
-    """Return the facts of a file, which is `source` or a copy of it, after checking every byte."""
+    """Verify `source` or its copy at `path`, and return its metadata."""
     with opened(path, STATISTICS_KIND) as file:
         file.check()
         facts = file.facts

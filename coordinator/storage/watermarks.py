@@ -24,7 +24,7 @@ _CLOCK, _VERSION = 2, 4  # words; the stamp is word 0
 
 
 class Watermarks:
-    """The marks of one data directory.
+    """The watermarks of one data directory.
 
     Parameters
     ----------
@@ -33,7 +33,7 @@ class Watermarks:
     Raises
     ------
     StoreError
-        The file is of another format, or cannot be made.
+        The file has an unsupported format, or cannot be made.
     """
 
     def __init__(self, data_dir: Path) -> None:
@@ -81,7 +81,7 @@ class Watermarks:
 
     @fault_point("marks.write")
     def committed(self, version: int) -> None:
-        """Remember what has become durable; from one thread."""
+        """Record the last durable version; call from one thread only."""
         self._words[_VERSION] = version
         self._words[_VERSION + 1] = version
 

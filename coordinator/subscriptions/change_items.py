@@ -16,7 +16,7 @@ from pubsub_cluster.shm.files.change_groups import Change
 
 
 def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
-    """Return a bound of what a change needs, from the size of its expression where nothing expands."""
+    """Return an upper bound on the catalogue space that a change needs."""
     expression = change.expression or b""
     if isinstance(form, Conjunction):
         clauses = 1
@@ -52,7 +52,7 @@ def new_row(change: Change, form: Form) -> NewRow:
 
 
 def shape_of(form: Form) -> dict[str, Any]:
-    """Return what an answer tells of a form."""
+    """Return the reply fields that describe a normal form."""
     if isinstance(form, Conjunction):
         return {"clauses": 1, "never": False}
     return {"clauses": len(form.clauses) if form.clauses is not None else 0, "never": never(form)}

@@ -35,12 +35,12 @@ from pubsub_cluster.language.errors import (
 from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
 from pubsub_cluster.shm.files.change_groups import Change
 
-SLICE_S = 0.0025  # of work: others wait for a bulk load so long, and about as long until it is in force
+SLICE_S = 0.0025  # target staging time per slice; applying it takes about as long
 SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
 FIRST_SHARE, SHARE = 0.25, 0.5  # of the coordinator's time, beside other work
 GROUPS_OUTSTANDING_MAX = 64
 CHANGES_OUTSTANDING_MAX = 16_384
-APPLIED_MAX = 1_024  # in one go, of what a slow disk reports at once: some milliseconds for everybody else
+APPLIED_MAX = 1_024  # changes applied at once: a few milliseconds
 REQUESTS_MAX = 1_024
 REQUESTS_PER_CONNECTION_MAX = 64
 ITEMS_WAITING_MAX = 500_000
@@ -50,7 +50,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 @dataclass(slots=True)
 class ChangeRequest:
-    """A request being worked on."""
+    """A change request in progress."""
 
     key: tuple[str, ...]
     op: Op
@@ -63,7 +63,7 @@ class ChangeRequest:
 
     @property
     def finished(self) -> bool:
-        """Everything is staged and no group is on its way."""
+        """Whether all items are staged and no group is in flight."""
         return self.position == len(self.items) and not self.outstanding
 
 
@@ -86,11 +86,11 @@ class ChangeQueue:
     answer : callable
         ``answer(request_key, fields)`` sends the reply of a finished request.
     retained : RetainedService, optional
-        Asked about new subscriptions.
+        Supplies retained events for new subscriptions.
     recalled : RecoveredRequests, optional
-        Asked about requests of the lives before.
+        Deduplicates requests from before the restart.
     is_in_use : callable, optional
-        Tells whether anybody publishes at a moment; see `Throttle`.
+        Reports whether publishers are active; see `Throttle`.
     """
 
     def __init__(
@@ -113,19 +113,19 @@ class ChangeQueue:
         self._change_count = 0  # of these groups
         self._reports: deque[Committed] = deque()
         self._failed = False
-        # By kind: a slice of insertions as large as one of removals takes several times as long.
+        # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
         self._pace = Throttle(FIRST_SHARE, SHARE, is_in_use)
 
     def submit(self, identity: bytes, key: tuple[str, ...], op: Op, items: Any, told_max: Any = 0) -> None:
-        """Take a request of a connection; a new subscription is told `told_max` retained events at most.
+        """Queue a request; `told_max` limits the retained events per new subscription.
 
         Raises
         ------
         ProtocolError, LimitError
-            The list is none, or too long; nothing is changed.
+            `items` is not a list or is too long; nothing is changed.
         BusyError
-            Too many requests wait already, of this connection or of all.
+            The per-connection or global queue is full.
         """
         if type(told_max) is not int or not 0 <= told_max <= RETAINED_PER_REPLY_MAX:
             raise ProtocolError(
@@ -162,7 +162,7 @@ class ChangeQueue:
 
     @property
     def idle(self) -> bool:
-        """Nothing waits, is staged or on its way to the disk."""
+        """Whether no request is queued or in flight."""
         return not self._queues and not self._groups and (self._retained is None or self._retained.idle)
 
     @property
@@ -172,11 +172,11 @@ class ChangeQueue:
         return bool(self._queues) and not self._failed and not is_full
 
     def is_due(self, now_s: float, others_wait: bool) -> bool:
-        """Tell whether it is the turn of changes; see `Throttle.rest_s`."""
+        """Return whether the throttle allows another slice."""
         return not self._pace.rest_s(now_s, others_wait)
 
     def wait_s(self, now_s: float) -> float:
-        """Return when there is something to stage or to apply, in seconds from a moment on."""
+        """Return the seconds until there is work to stage or apply."""
         return self._pace.rest_s(now_s, False) if self.busy or self.reported else math.inf
 
     def work(self) -> None:
@@ -205,13 +205,13 @@ class ChangeQueue:
                 self._finish(request)
 
     def _recall_slice(self, request: ChangeRequest) -> bool:
-        """Answer a slice that was made durable in a life before, if it was."""
+        """Reuse the results of a slice committed before the restart; return whether there was one."""
         if self._recalled is None:
             return False
         left = len(request.items) - request.position
         try:
             known = self._recalled.results(request.op.value, request.key[-1], request.position)
-        except PubSubError as error:  # whatever was carried out, nothing of it is a second time
+        except PubSubError as error:  # fail rather than risk applying it twice
             log.error("refused a retried request: %s", error)
             known = [{"ok": False, "error": _unknown_fate(error).to_dict()}] * left
         if not known or len(known) > left:
@@ -221,14 +221,14 @@ class ChangeQueue:
         return True
 
     def _fit_slices(self, op: Op, took_s: float) -> None:
-        """Let slices grow or shrink with what the last full one took, at most by half of their size."""
+        """Adapt the slice size to the last slice's duration, by at most 50%."""
         fitting = self._slice_items[op] * min(max(SLICE_S / max(took_s, SLICE_S / 2), 0.5), 1.5)
         self._slice_items[op] = min(max(int(fitting), SLICE_ITEMS_LEAST), SLICE_ITEMS_MOST)
 
     def _stage_slice(self, request: ChangeRequest) -> None:
         first_result = len(request.results)
         changes: list[Change] = []
-        unsure: list[int] = []  # results that were judged against changes which are not durable yet
+        unsure: list[int] = []  # results that depend on uncommitted changes
         stop = min(request.position + self._slice_items[request.op], len(request.items))
         if self._recalled is not None:
             stop = self._recalled.stop_before_known(request.op.value, request.key[-1], request.position, stop)
@@ -242,7 +242,7 @@ class ChangeQueue:
                 result = {"ok": False, "error": staged.to_dict()}
                 if isinstance(staged, DuplicateIdError | UnknownIdError) and (self._groups or changes):
                     unsure.append(len(request.results))
-            else:  # a defect of ours must not take the other items with it
+            else:  # an internal error fails only this item
                 log.error("a change failed", exc_info=staged)
                 result = {"ok": False, "error": defect("the change failed", staged).error_body()}
             request.results.append(result)
@@ -264,16 +264,16 @@ class ChangeQueue:
             request.outstanding += len(unsure)
 
     def hear(self) -> None:
-        """Listen to the store; `committed` takes what it has said."""
+        """Collect commit results for `committed`."""
         self._reports += self._store.poll()
 
     @property
     def reported(self) -> bool:
-        """The store has reported more than `committed` has taken."""
+        """Whether commit results are waiting to be applied."""
         return bool(self._reports)
 
     def committed(self, most: float = APPLIED_MAX) -> bool:
-        """Take reports of the store, of `most` changes or one group; tell whether the catalogue changed."""
+        """Apply up to `most` committed changes, or one group; return whether the catalogue changed."""
         self._pace.begin()
         is_changed = self._committed(most)
         self._pace.end()
@@ -283,7 +283,7 @@ class ChangeQueue:
         self.hear()
         reports = self._next_reports(most)
         durable = [self._groups[report.group_id].change_count for report in reports if report.error is None]
-        if durable:  # all at once: what a call costs whatever it brings is much for a slice
+        if durable:  # one call amortises the fixed cost
             self._registry.apply(sum(durable))
         for report in reports:
             group = self._groups.pop(report.group_id)

@@ -42,7 +42,7 @@ class SupportedReader(ExpressionReader):
         self._engine, self._matcher = engine, engine_plugin().make_matcher(engine)
 
     def conjunction(self, expression: bytes) -> None:
-        """Return None: every expression is looked at."""
+        """Return None, disabling the fast path so that every expression is checked."""
         return None
 
     def normalised(self, given: Any) -> NormalForm:
@@ -78,14 +78,14 @@ def limits_of(config: ClusterConfig) -> Limits:
 
 
 def reader_of(config: ClusterConfig) -> Callable[[Schema, Limits], ExpressionReader]:
-    """Return what makes the readers of expressions under the cluster's engine."""
+    """Return the expression reader factory for the cluster's engine."""
     if config.engine == LAYOUT_ENGINE:
         return ExpressionReader
     return partial(SupportedReader, engine=config.engine)
 
 
 def check_stored(config: ClusterConfig, registry: Registry) -> None:
-    """Check, at a start, that the cluster's engine can hold what there is.
+    """Check at start-up that the engine supports the stored subscriptions.
 
     Raises
     ------
@@ -117,7 +117,7 @@ def check_stored(config: ClusterConfig, registry: Registry) -> None:
 
 
 def needs_layout_engine(config: ClusterConfig, what: str) -> None:
-    """Raise `ProtocolError` where the engine is a matcher of the papers; `what` is said of the cluster."""
+    """Raise `ProtocolError` for an alternative engine; `what` completes the message."""
     if config.engine != LAYOUT_ENGINE:
         raise ProtocolError(
             f"a cluster with an engine other than `{LAYOUT_ENGINE}` {what}",

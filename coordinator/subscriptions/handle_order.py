@@ -16,16 +16,16 @@ FOLLOWED_ROWS_MAX = 1 << 20  # in one go: about 5 ms
 
 
 class HandleOrder:
-    """Which rows stand in ascending order of handles; one for each copy of the catalogue."""
+    """Tracks the out-of-order rows of one catalogue epoch."""
 
     def __init__(self) -> None:
-        self._rows = 0  # that were looked at
+        self._rows = 0  # scanned so far
         self._largest = 0
         self._late_row: I8 = np.empty(0, np.int64)
         self._late_handle: U8 = np.empty(0, np.uint64)
 
     def follow(self, handle: U8) -> bool:
-        """Look at rows that were added; return False when there are more of them.
+        """Scan a slice of new rows; return False if more remain.
 
         Parameters
         ----------
@@ -42,19 +42,19 @@ class HandleOrder:
         return stop == len(handle)
 
     def window(self, handle: U8, first_handle: int, rows_max: int) -> tuple[I8, int | None]:
-        """Return rows with handles from `first_handle` on, ascending, and the handle behind them.
+        """Return rows in handle order from `first_handle`, and the next handle.
 
         Parameters
         ----------
         handle : uint64[rows]
         first_handle : int
         rows_max : int
-            Most rows that are not late.
+            Maximum number of rows, not counting late ones.
 
         Returns
         -------
         int64[k]
-            All rows with handles in between: of one handle there may be several.
+            All rows in the handle range; a handle may have several.
         int or None
             The first handle that is not among them; None when there is none.
         """

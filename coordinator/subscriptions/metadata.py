@@ -7,7 +7,7 @@ from __future__ import annotations
 
 
 class MetadataTable:
-    """The metadata in force, by subscription id."""
+    """Current metadata by subscription id."""
 
     def __init__(self) -> None:
         self._data: dict[str, bytes] = {}
@@ -21,13 +21,13 @@ class MetadataTable:
         return dict(self._data)
 
     def forget(self, subscription_ids: list[str]) -> None:
-        """Forget what removed subscriptions said of themselves."""
+        """Delete the metadata of removed subscriptions."""
         if self._data:
             for name in subscription_ids:
                 self._data.pop(name, None)
 
     def put(self, subscription_id: str, data: bytes | None) -> None:
-        """Let the table follow a change; None: there is none any more."""
+        """Set a subscription's metadata; None deletes it."""
         if data is not None:
             self._data[subscription_id] = data
         elif self._data:

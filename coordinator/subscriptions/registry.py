@@ -48,7 +48,7 @@ class Registry:
     schema : Schema
     limits : Limits
     make_reader : callable, optional
-        Makes what reads expressions.
+        Expression reader factory.
     """
 
     def __init__(
@@ -64,8 +64,8 @@ class Registry:
         self.version = 0  # of the last applied change
         self.live_count = 0
         self.by_handle = HandleOrder()
-        self.removed_count = 0  # rows of this life that are dead
-        self.base_rows = 0  # so many are in the layout in force: a generation's publication sets it
+        self.removed_count = 0  # rows removed since start-up
+        self.base_rows = 0  # rows covered by the active layout
         self.removed_in_base = 0
         self._reader = CatalogueReader.of(catalogue)
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
@@ -85,7 +85,7 @@ class Registry:
         return self._staging.subscribe(item)
 
     def stage_many(self, op: Op, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
-        """Stage the items of a request; for each there is what staging it alone returns or raises."""
+        """Stage a request's items; return a result or an exception for each."""
         if op is Op.SUBSCRIBE:
             return self._staging.subscribe_many(items)
         if op is Op.UNSUBSCRIBE:
@@ -119,12 +119,12 @@ class Registry:
         return self._metadata.copy()
 
     def take_schema(self, schema: Schema) -> None:
-        """Read expressions by an extended schema from now on."""
+        """Switch to an extended schema."""
         self.schema = schema
         self._staging.take_schema(schema)
 
     def answer_of(self, change: Change) -> Answer:
-        """Return what the sender of a durable change was answered, or would have been."""
+        """Reconstruct the result of a committed change."""
         told: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
         if change.expression is not None:
             told |= shape_of(self._staging.expressions.form_of(change.expression))
@@ -136,26 +136,26 @@ class Registry:
         return self.catalogue.counts().rows - self.live_count
 
     def begin_move(self, copy: Copy) -> CatalogueCutover:
-        """Begin to make a copy the catalogue; changes go on meanwhile."""
+        """Start a cutover to a compacted copy; changes continue meanwhile."""
         return CatalogueCutover(self.catalogue, copy)
 
     def ready_move(self, move: CatalogueCutover) -> None:
-        """Have room in the copy for what is staged: `finish_move` need not wait for pages then.
+        """Reserve space in the copy for staged changes, to keep `finish_move` short.
 
         Raises
         ------
         LimitError, SegmentError
-            There is none; the catalogue is still the old one.
+            There is not enough space; the old catalogue stays active.
         """
         move.new.ensure_capacity(self._staging.room)
 
     def finish_move(self, move: CatalogueCutover) -> None:
-        """Make the copy the catalogue.
+        """Switch to the compacted copy.
 
         Raises
         ------
         LimitError, SegmentError
-            It has no room for what is appended or staged; the catalogue is still the old one.
+            There is not enough space; the old catalogue stays active.
         """
         new_row = move.finish()
         self.ready_move(move)
@@ -166,7 +166,7 @@ class Registry:
         self.by_handle = HandleOrder()
 
     def settle(self, bucket_count: int) -> bool:
-        """Let a part of what tells of rows follow the last move; False when all of it has."""
+        """Renumber a slice of the row indexes after a cutover; return False when done."""
         return self._live.settle(bucket_count) or self.row_versions.settle_some()
 
     def _ensure_room(self, room: CatalogueCounts) -> None:
@@ -176,7 +176,7 @@ class Registry:
         return self._live.find_many(names, self._reader.subscription_ids)
 
     def _named(self, rows: Sequence[int]) -> tuple[list[int], list[str]]:
-        """Return handles and owners; anything where a row is negative."""
+        """Return handles and owners; undefined for negative rows."""
         columns = self.catalogue.columns
         of = np.maximum(np.array(rows, np.int64), 0)
         handles: list[int] = columns.handle[of].tolist()
@@ -233,11 +233,11 @@ class Registry:
             next_row += 1
 
     def _apply_one(self, change: Change, row: int) -> None:
-        """Let ids, metadata and rows follow a change that added a row."""
+        """Update ids, metadata and row versions for a change that added a row."""
         self._metadata.put(change.subscription_id, change.metadata)
         self.row_versions.add(row, change.version)
         before = -1 if change.operation == SUBSCRIBE else self._live.find(change.subscription_id)
-        if before < 0:  # also an update whose subscription was made in an earlier life
+        if before < 0:  # includes a replayed update whose original was skipped
             self._live.add(change.subscription_id, row)
         else:
             self._remove(before, change.version)
@@ -275,7 +275,7 @@ class Registry:
         self.removed_in_base += row < self.base_rows
 
     def rollback(self) -> None:
-        """Forget everything staged: the store could not keep it."""
+        """Discard all staged changes after a failed commit."""
         self._staging.forget(self.version)
 
     @fault_point("snapshot.take_over")
@@ -286,7 +286,7 @@ class Registry:
         ----------
         snapshot : Snapshot
         go_on : callable
-            Called now and then.
+            Called periodically.
 
         Raises
         ------
@@ -298,7 +298,7 @@ class Registry:
         text = columns["id_text"].tobytes()
         bounds = itertools.pairwise(columns["id_start"][: rows + 1].tolist())
         go_on()
-        if text.isascii():  # as most ids are: cut once instead of decoded one by one
+        if text.isascii():  # common case: decode once and slice
             whole = text.decode()
             names = [whole[first:stop] for first, stop in bounds]
         else:
@@ -316,7 +316,7 @@ class Registry:
         self.row_versions.fill(row_version)
 
     def start_at(self, version: int, next_handle: int) -> None:
-        """Give no version up to this one again, and no handle below; the catalogue is at this version."""
+        """Set the current version, and prevent reuse of earlier versions and handles."""
         self.version = version
         self._staging.next_version = max(self._staging.next_version, version + 1)
         self._staging.next_handle = max(self._staging.next_handle, next_handle)
@@ -330,19 +330,19 @@ class Registry:
     def replay(
         self, changes: Callable[[], Iterable[Change]], go_on: Callable[[], bool] = lambda: True
     ) -> None:
-        """Take over the subscriptions of an earlier life: those that are live, nothing of the others.
+        """Replay stored changes, loading only the subscriptions that are still live.
 
         Parameters
         ----------
         changes : callable
-            Gives all durable changes that are not in force yet, in version order; called twice.
+            Returns the unapplied durable changes in version order; called twice.
         go_on : callable
-            Asked now and then; False ends the replay early.
+            Called periodically; returning False stops the replay.
 
         Raises
         ------
         StartError
-            A subscription cannot be taken over under this schema or these limits; it is named.
+            A subscription is incompatible with the schema or limits.
         """
         last = self._changed_again(changes())
         form_of = self._staging.expressions.form_of
@@ -373,7 +373,7 @@ class Registry:
         self._staging.forget(self.version)
 
     def _changed_again(self, changes: Iterable[Change]) -> dict[str, int]:
-        """Count on from replayed changes; return last versions of ids that changed again: most never do."""
+        """Advance the version and handle counters; return the last version of each id changed again."""
         staging, all_changes = self._staging, iter(changes)
         last: dict[str, int] = {}
         while group := list(itertools.islice(all_changes, REPLAY_GROUP)):

@@ -27,7 +27,7 @@ class RowVersions:
         self._moving: Iterator[bool] | None = None  # carries out the last `move`, a slice at a time
 
     def move(self, new_row: I4) -> None:
-        """Give the rows other numbers; those that are added from now on are higher.
+        """Start renumbering the rows; rows added later must have higher numbers.
 
         Parameters
         ----------
@@ -74,22 +74,22 @@ class RowVersions:
         self._first_row, self._distance = made_first, made_distance
 
     def add(self, row: int, version: int) -> None:
-        """Take a row that is higher than all before it."""
+        """Append a row, which must be higher than all earlier ones."""
         distance = version - row
         if not self._distance or self._distance[-1] != distance:
             self._first_row.append(row)
             self._distance.append(distance)
 
     def add_many(self, row: int, versions: Sequence[int]) -> None:
-        """Take rows that follow each other, the first one higher than all before."""
-        if versions[-1] - versions[0] == len(versions) - 1:  # so do the versions, which grow
+        """Append consecutive rows starting at `row`."""
+        if versions[-1] - versions[0] == len(versions) - 1:  # consecutive versions
             self.add(row, versions[0])
             return
         for offset, version in enumerate(versions):
             self.add(row + offset, version)
 
     def fill(self, versions: npt.NDArray[np.int64]) -> None:
-        """Take rows 0, 1, 2, ...; only while there are none."""
+        """Initialise an empty map with rows 0, 1, 2, ..."""
         distance = versions - np.arange(len(versions))
         first = np.flatnonzero(np.diff(distance, prepend=distance[:1] - 1))
         self._first_row.frombytes(first.astype(np.int64).tobytes())

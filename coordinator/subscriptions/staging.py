@@ -51,7 +51,7 @@ Answer: TypeAlias = dict[str, Any]
 
 
 class LiveSubscription(NamedTuple):
-    """What a later change needs to know of a live subscription."""
+    """The fields of a live subscription needed to update or remove it."""
 
     handle: int
     owner: str
@@ -61,7 +61,7 @@ class LiveSubscription(NamedTuple):
 
 
 class Staged(msgspec.Struct, gc=False):
-    """A change that waits for the disk, and the most that it needs of the catalogue."""
+    """An uncommitted change and an upper bound on the space it needs."""
 
     change: Change
     form: Form | None
@@ -69,24 +69,24 @@ class Staged(msgspec.Struct, gc=False):
 
 
 class Staging:
-    """Judges changes and numbers them.
+    """Validates changes and assigns their versions and handles.
 
     Parameters
     ----------
     schema : Schema
     limits : Limits
     find_row, find_rows : callable
-        Rows of the subscriptions that batches see now under some ids; -1 where there is none.
+        Look up the rows of applied subscriptions by id; -1 if absent.
     named : callable
-        Handles and owners of the subscriptions of such rows.
+        Returns the handles and owners of rows.
     live_of : callable
-        What is known of the subscription of a row and an id.
+        Returns the `LiveSubscription` for a row and id.
     ensure_capacity : callable
-        Raises unless the catalogue can hold that many more items beside what it holds.
+        Raises unless the catalogue can hold the given additional items.
     count_live : callable
-        How many subscriptions batches see now.
+        Returns the number of live, applied subscriptions.
     make_reader : callable
-        Makes what reads expressions.
+        Expression reader factory.
 
     Attributes
     ----------
@@ -118,13 +118,13 @@ class Staging:
         self._named = named
         self._live_of = live_of
         self._ensure_room = ensure_capacity
-        self._count_live, self._staged_live = count_live, 0  # in force, added by staged changes
+        self._count_live, self._staged_live = count_live, 0  # applied; net staged
         self._overlay: dict[str, Change] = {}  # by id: the last staged change
         self._staged: deque[Staged] = deque()
         self.room = NO_COUNTS  # upper bound of what the staged changes need
 
     def take_schema(self, schema: Schema) -> None:
-        """Read expressions by an extended schema from now on."""
+        """Switch to an extended schema."""
         self.schema = schema
         self.expressions = self._make_reader(schema, self.limits)
 
@@ -179,7 +179,7 @@ class Staging:
     def each(
         self, stage: Callable[[Any], tuple[Change, Answer]], items: Sequence[Any]
     ) -> list[tuple[Change, Answer] | Exception]:
-        """Do the same for any of the ways to stage one item."""
+        """Call `stage` on each item, collecting results and exceptions."""
         results: list[tuple[Change, Answer] | Exception] = []
         for item in items:
             try:
@@ -189,7 +189,7 @@ class Staging:
         return results
 
     def _plain(self, items: Sequence[Any]) -> tuple[list[Conjunction | None], list[bytes]]:
-        """Return form and expression of the items that are of the commonest kind; None for the others."""
+        """Return the form and expression of each fast-path item; None for the others."""
         read, size_bytes_max = self.expressions.conjunction, self.limits.name_size_bytes_max
         forms: list[Conjunction | None] = []
         expressions = []
@@ -208,7 +208,7 @@ class Staging:
     def _take_plain_room(
         self, plain: list[tuple[ChangeItem, Any, bytes]], count: int
     ) -> CatalogueCounts | None:
-        """Reserve room for these of `count` new items; None when not all have any, though each may."""
+        """Reserve space for the fast-path items in bulk; None if they do not all fit."""
         if self._count_live() + self._staged_live + count > self.limits.subscriptions_max:
             return None
         predicates = sum([len(form.numbers) for _, form, _ in plain])
@@ -237,10 +237,10 @@ class Staging:
     def _subscribe_plain(
         self, item: ChangeItem, form: Conjunction, expression: bytes, row: int
     ) -> tuple[Change, Answer]:
-        """Do what `subscribe` does for a plain item that there is room for; `row` has its id now."""
+        """Fast path of `subscribe`, with space reserved; `row` is the id's current row."""
         name, owner = item.id, DEFAULT_OWNER
         if row >= 0 or name in self._overlay or not name:
-            self._new_id(name, 0)  # says what is wrong, or that the last change under this id was a removal
+            self._new_id(name, 0)  # raises unless the id's last change was a removal
         if item.owner is not msgspec.UNSET:
             owner = check_name(item.owner, what="owner", limits=self.limits)
         valid_from = valid_until = metadata = None
@@ -365,7 +365,7 @@ class Staging:
         return self.expressions.normalised(given), msgspec.json.encode(given)
 
     def _take_room(self, change: Change, form: Form) -> CatalogueCounts:
-        """Make sure, before it is durable, that the catalogue can hold the change beside all staged ones."""
+        """Reserve catalogue space before the commit, so that applying the change cannot fail."""
         room = capacity_bound(change, form)
         all_rooms = room if self.room is NO_COUNTS else CatalogueCounts._make(map(add, self.room, room))
         self._ensure_room(all_rooms)
@@ -381,7 +381,7 @@ class Staging:
         return [self._staged.popleft() for _ in range(change_count)]
 
     def settle(self, staged: list[Staged]) -> None:
-        """Forget changes that were taken: they are in force."""
+        """Drop applied changes from the staging state."""
         if not staged:
             return
         overlay = self._overlay
@@ -399,7 +399,7 @@ class Staging:
         self.room = CatalogueCounts(*map(sub, self.room, taken))
 
     def forget(self, version: int) -> None:
-        """Forget everything staged: the store could not keep it; `version` is the last one in force."""
+        """Discard all staged changes; `version` is the last applied one."""
         self._staged.clear()
         self.room = NO_COUNTS
         self._staged_live = 0

@@ -29,14 +29,13 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 TUNER = None  # stands for the tuner where a worker index is expected
 RETAINER = -1  # and for the process that retains events
 WORKER_NICENESS = 5
-"""Behind the coordinator, which has one thread for everybody: where events keep all processors busy, it would
-get too little of them for changes, of which it does some thousand in the time of a worker's one task. What it
-takes for a given rate of changes stays the same: fewer steps only let changes wait."""
-TUNER_NICENESS = 7  # gives way to workers, yet a saturated machine still gets new generations
+"""Workers run below the single-threaded coordinator, which would otherwise get too little CPU for
+subscription changes when matching saturates all cores."""
+TUNER_NICENESS = 7  # below the workers, but still progresses on a saturated machine
 
 
 class ChildHandler(Protocol):
-    """Whoever looks after a child alone: told its messages and its death."""
+    """Handles the messages and the death of one child process."""
 
     def heard(self, body: bytes) -> None: ...
 
@@ -51,13 +50,13 @@ class ChildMessage(NamedTuple):
 
 
 class Backend:
-    """Children by worker index (None: the tuner).
+    """Manages child processes, keyed by worker index, `TUNER` or `RETAINER`.
 
     Parameters
     ----------
     endpoint : str
     cpus : list of int
-        CPUs to pin workers to, one each; those beyond their number run where there is room.
+        CPUs to pin workers to, one each; further workers are not pinned.
     """
 
     def __init__(self, endpoint: str, cpus: list[int]) -> None:
@@ -74,7 +73,7 @@ class Backend:
         self._children: dict[int | None, Child] = {}
         self._child_of: dict[bytes, int | None] = {}  # by the identity on the socket
         self._due: dict[int | None, float] = {}
-        self._gentle: set[int | None] = set()  # workers to be started while others answer
+        self._gentle: set[int | None] = set()  # workers to start at low priority
         self._places: dict[int | None, int] = {}
         self._desks: dict[int | None, ChildHandler] = {}
         self.pinned: dict[int, int | None] = {}
@@ -82,13 +81,13 @@ class Backend:
     # ---- processes -----------------------------------------------------------------------------
 
     def attach(self, child: int, desk: ChildHandler) -> None:
-        """Let a desk look after a child: its messages and its death are told to nobody else."""
+        """Route a child's messages and death to a dedicated handler."""
         self._desks[child] = desk
 
     def spawn(self, child: int | None, at_s: float, gently: bool = False, place: int = 0) -> None:
         """Start this child at a monotonic time (at the next `spawn_due` after it).
 
-        A worker may be started `gently`, and has a place among those that share the work.
+        `gently` starts a worker at low priority; `place` is its position in the pool.
         """
         self._due[child], self._places[child] = at_s, place
         self._gentle.add(child) if gently else self._gentle.discard(child)
@@ -109,7 +108,7 @@ class Backend:
             try:
                 niceness = TUNER_NICENESS if child is TUNER else WORKER_NICENESS
                 started = Child(_module(child), arguments, niceness, gently)
-            except OSError as error:  # no room for another process just now; whoever lives works on
+            except OSError as error:  # out of resources: retry later
                 log.error(
                     "%s cannot be started: %s; check the process, file and memory limits. Retrying in %g s",
                     _name(child), error.strerror, SPAWN_AGAIN_S,
@@ -130,7 +129,7 @@ class Backend:
             self._children[child].kill()
 
     def forget(self, child: int) -> None:
-        """Do not start this child after all, and forget what is known of it."""
+        """Cancel a pending start and drop the child's state."""
         self._due.pop(child, None)
         self._places.pop(child, None)
         self._gentle.discard(child)
@@ -173,7 +172,7 @@ class Backend:
         return {source for source, _ in self._poller.poll(timeout_ms)}
 
     def receive(self) -> Iterator[ChildMessage]:
-        """Yield what live children have sent, at most a turn's worth."""
+        """Yield up to `MESSAGES_PER_TURN` messages from live children."""
         for _ in range(MESSAGES_PER_TURN):
             if not readable(self._socket):
                 return
@@ -195,7 +194,7 @@ class Backend:
         self.send(TUNER, tuner_wire.encode(message))
 
     def close(self) -> None:
-        """Tell every child to leave, wait for it, kill what does not."""
+        """Ask every child to exit, and kill those that do not."""
         for child in list(self._children):
             if child is None:
                 self.send_tuner(tuner_wire.TunerShutdown())
@@ -219,7 +218,7 @@ class Backend:
             self._socket.send(_identity(child, process), NOT_LAST)
             self._socket.send(body, LAST)
         except zmq.ZMQError as error:
-            # Not connected yet (nothing was said to it so far) or just died: its hello or its death follows.
+            # Not connected yet, or just died; a hello or an exit will follow.
             if error.errno not in (errno.EHOSTUNREACH, errno.EAGAIN):
                 raise
 

@@ -46,7 +46,7 @@ from pubsub_cluster.system.fault_points import fault_point
 SEND_QUEUE_MESSAGES_MAX = 1_000
 RECEIVE_QUEUE_MESSAGES_MAX = 1_000
 MESSAGES_PER_TURN = 256
-TURN_S = 0.002  # what piled up in a pause is taken in slices: workers that are done would wait for all of it
+TURN_S = 0.002  # bounds receive time per iteration, so that worker results are not delayed
 MULTIPART_PEERS_MAX = 4_096
 
 
@@ -56,7 +56,7 @@ class Frontend:
     Parameters
     ----------
     endpoints : sequence of str
-        ``ipc://`` inside a private directory, and what the operator opens besides.
+        The private ``ipc://`` endpoint and any configured with `listen`.
     limits : Limits
     """
 
@@ -80,10 +80,9 @@ class Frontend:
         self.unread = SendBacklog()
 
     def receive(self) -> Iterator[tuple[bytes, Message | PublishRequest | PubSubError]]:
-        """Yield what has arrived, at most a turn's worth: a checked request, or why it is none.
+        """Yield validated requests or their errors, for up to `MESSAGES_PER_TURN` messages.
 
-        A turn is also over when what the caller does with the messages has taken `TURN_S`. Only to be called
-        when something has arrived: the socket is not asked before the first message.
+        Also stops after `TURN_S`, including the caller's time. Call only when the socket is readable.
         """
         until_s = time.monotonic() + TURN_S
         for _ in range(MESSAGES_PER_TURN):
@@ -94,7 +93,7 @@ class Frontend:
                 return
 
     def send(self, identity: bytes, frames: Sequence[Buffer]) -> None:
-        """Send a reply; one that the peer cannot take is counted and left to its next request."""
+        """Send a reply, or count it as dropped; the client will retry."""
         try:
             if not self.offer(identity, frames):
                 self.dropped_replies += 1
@@ -102,14 +101,14 @@ class Frontend:
             self.dropped_replies += 1
 
     def takes_together(self, identity: bytes, on: bool) -> None:
-        """Remember that a connection takes several answers in one message; forgetting it does no harm."""
+        """Record that a connection accepts multipart replies; only an optimisation."""
         if len(self._together) >= MULTIPART_PEERS_MAX:
             self._together.clear()
         if on:
             self._together.add(identity)
 
     def send_all(self, answers: Sequence[tuple[bytes, list[Buffer]]]) -> None:
-        """Send replies, those to one connection together where it takes them so and they are small."""
+        """Send replies, combining small ones for connections that accept multipart replies."""
         if len(answers) == 1:
             self.send(*answers[0])
             return
@@ -128,14 +127,14 @@ class Frontend:
 
     @fault_point("client.send")
     def offer(self, identity: bytes, frames: Sequence[Buffer]) -> bool:
-        """Send a message if the peer has room; return whether it had.
+        """Send a message unless the peer's queue is full; return whether it was sent.
 
         Raises
         ------
         ConnectionError
             The peer is gone.
         """
-        size_bytes = sum(map(len, frames))  # of bytes, all of them
+        size_bytes = sum(map(len, frames))  # all frames are byte buffers
         unread = self.unread
         if not unread.has_room(identity, size_bytes):
             return False
@@ -144,7 +143,7 @@ class Frontend:
             send(identity, NOT_LAST)
             for frame in frames[:-1]:
                 send(frame, NOT_LAST, copy=len(frame) < COPIED_SIZE_BYTES_MAX)
-            if unread.is_due(identity, size_bytes):  # frames leave in turn: when the last is out, all are
+            if unread.is_due(identity, size_bytes):  # frames leave in order, so track the last
                 followed = zmq.Frame(last, track=True, copy=False, copy_threshold=0)
                 tracker = send(followed, LAST, copy=False, track=True)
             else:
@@ -166,7 +165,7 @@ class Frontend:
 
 
 def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSubError]:
-    """Return what a message asks for: mostly one thing, of some clients several."""
+    """Parse a message into one or more requests."""
     try:
         publish = parse_publish(frames)
         if publish is not None:
@@ -179,7 +178,7 @@ def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSub
 
 
 def _publication(frames: list[Buffer]) -> PublishRequest | PubSubError:
-    """Return one of several requests: many others in one message would hold everybody up all at once."""
+    """Parse one part of a multipart request; only publishes are allowed, to bound its cost."""
     publish = parse_publish(frames)
     if publish is not None:
         return publish
@@ -192,7 +191,7 @@ def _publication(frames: list[Buffer]) -> PublishRequest | PubSubError:
 
 
 def _checked(frames: list[Buffer]) -> Message | PubSubError:
-    """Return a request that is no publication, or why it is none."""
+    """Parse a request other than publish; return it or its error."""
     request = ""
     try:
         change = parse_change(frames)
@@ -200,7 +199,7 @@ def _checked(frames: list[Buffer]) -> Message | PubSubError:
             return change
         message = parse_message(frames)
         request = message.request
-        if check_request(message) is Op.PUBLISH:  # all that may be wrong with one is told by these two
+        if check_request(message) is Op.PUBLISH:  # these two checks diagnose a bad publish
             raise ProtocolError("the header of a publish request cannot be read")
     except PubSubError as error:
         error.fields.setdefault("request", request)

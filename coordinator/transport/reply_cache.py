@@ -27,7 +27,7 @@ PACKED_FROM_SIZE_BYTES = 1_024
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """An answer without the id of the request that it answers.
+    """A reply without its request id.
 
     Attributes
     ----------
@@ -61,7 +61,7 @@ class Reply(msgspec.Struct, frozen=True):
         return reply_frames(request, {**self.fields, **encoded}, self.buffers)
 
     def packed(self) -> Reply:
-        """Return the same reply, smaller where it is long: the items' answers are alike."""
+        """Return the reply with large encoded fields compressed."""
         if self.encoded is None or sum(map(len, self.encoded.values())) < PACKED_FROM_SIZE_BYTES:
             return self
         encoded = {name: zlib.compress(value, 1) for name, value in self.encoded.items()}
@@ -73,7 +73,7 @@ class Reply(msgspec.Struct, frozen=True):
 
     @property
     def size_bytes(self) -> int:
-        """Memory that keeping it takes, roughly for `fields` and exactly for the rest."""
+        """Memory footprint: estimated for `fields`, exact for the rest."""
         size_bytes = HEADER_SIZE_BYTES_GUESS + sum(map(len, self.buffers))
         for value in self.fields.values():
             if type(value) is list or type(value) is dict:
@@ -84,7 +84,7 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 def defect(condition: str, error: Exception) -> Reply:
-    """Return the refusal for a fault of ours: the one who asked learns of it, the cluster goes on."""
+    """Return the error reply for an internal failure."""
     remedy = "This is a bug; please report it with the coordinator's log."
     return Reply({}, error=ClusterError(condition, seen=repr(error), remedy=remedy))
 
@@ -95,7 +95,7 @@ def change_reply(results: list[dict[str, Any]], version: int) -> Reply:
 
 
 class Waiting(enum.Enum):
-    """The same request is being worked on already."""
+    """Marks a duplicate of a request in progress."""
 
     IN_PROGRESS = enum.auto()
 

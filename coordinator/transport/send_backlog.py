@@ -14,38 +14,38 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 FOLLOWED_SIZE_BYTES = 64 << 10
-"""At least; at most a share of what a peer may leave unread, and an eighth of the bound over all together."""
+"""Minimum bytes between tracked messages; see `SendBacklog.is_due`."""
 LATER_SHARE = 8
 PEER_SIZE_BYTES_MAX = 128 << 20
 ALL_SIZE_BYTES_MAX = 512 << 20
-SHARES = 128  # of a bound; one such share is little
+SHARES = 128  # a backlog below 1/SHARES of a limit counts as small
 PEERS_MAX = 4_096
 
 
 class Tracker(Protocol):
-    """Says whether a message has left: `zmq.MessageTracker`."""
+    """The part of `zmq.MessageTracker` used here."""
 
     @property
     def done(self) -> bool:
-        """True when it has."""
+        """Whether the message has been sent."""
 
 
 @dataclass(slots=True)
 class _Peer:
-    """Followed messages, oldest first, each with the bytes since the one before it."""
+    """Tracked messages, oldest first, each with the bytes since the previous one."""
 
     followed: deque[tuple[Tracker, int]] = field(default_factory=deque)
     followed_bytes: int = 0
 
 
 class SendBacklog:
-    """Bytes on their way to peers.
+    """Counts the bytes in flight to each peer.
 
     Parameters
     ----------
     peer_size_bytes_max, all_size_bytes_max : int
-        What one peer, and all together, may leave unread, up to what is not followed yet. A single message is
-        always let through to a peer that has read everything.
+        Per-peer and total limits, excluding bytes not yet tracked. A peer with no backlog may always be sent
+        one message.
     """
 
     def __init__(
@@ -53,13 +53,13 @@ class SendBacklog:
     ) -> None:
         self._peer_max = peer_size_bytes_max
         self._all_max = all_size_bytes_max
-        self._peers: dict[bytes, _Peer] = {}  # those with followed messages
-        # Bytes behind the last followed message, by peer: whether they have left is not known.
+        self._peers: dict[bytes, _Peer] = {}  # peers with tracked messages
+        # Bytes sent to each peer since its last tracked message.
         self._later: dict[bytes, int] = {}
         self.size_bytes = 0
 
     def has_room(self, identity: bytes, size_bytes: int) -> bool:
-        """Say whether a message of this size may be sent to a peer."""
+        """Return whether a message of this size may be sent to a peer."""
         peer = self._peers.get(identity)
         held = 0 if peer is None else peer.followed_bytes
         if held + size_bytes <= self._peer_max and self.size_bytes + size_bytes <= self._all_max // 2:
@@ -74,16 +74,16 @@ class SendBacklog:
         return self.size_bytes + size_bytes <= bound and held + size_bytes <= self._peer_max
 
     def is_due(self, identity: bytes, size_bytes: int) -> bool:
-        """Say whether the next message to a peer, of this size, is to be followed."""
+        """Return whether the next message to a peer should be tracked."""
         little = min(self._peer_max // SHARES, self._all_max // (LATER_SHARE * (len(self._later) + 1)))
         return size_bytes + self._later.get(identity, 0) >= max(FOLLOWED_SIZE_BYTES, little)
 
     def sent(self, identity: bytes, size_bytes: int, tracker: Tracker | None) -> None:
-        """A message was handed to the socket; with its tracker where it `is_due`."""
+        """Record a sent message, with its tracker if `is_due`."""
         later_bytes = self._later.get(identity, 0) + size_bytes
         if tracker is None:
             if len(self._later) >= PEERS_MAX and identity not in self._later:
-                self._later.clear()  # most of them are long gone, and that is not told
+                self._later.clear()  # disconnects are not reported, so most entries are stale
             self._later[identity] = later_bytes
             return
         self._later.pop(identity, None)
@@ -95,14 +95,14 @@ class SendBacklog:
         self.size_bytes += later_bytes
 
     def gone(self, identity: bytes) -> None:
-        """A peer has left, and what waited for it is dropped."""
+        """Drop the backlog of a disconnected peer."""
         self._later.pop(identity, None)
         peer = self._peers.pop(identity, None)
         if peer is not None:
             self.size_bytes -= peer.followed_bytes
 
     def settle(self) -> None:
-        """Find out what has left meanwhile; forget the peers for which nothing waits."""
+        """Release completed messages and drop peers without a backlog."""
         for identity, peer in list(self._peers.items()):
             while peer.followed and peer.followed[0][0].done:
                 _, size_bytes = peer.followed.popleft()

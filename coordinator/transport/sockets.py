@@ -12,21 +12,21 @@ import zmq
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.protocol.messages import Buffer
 
-# Plain numbers: combining pyzmq's flags costs more than sending a frame. Its options are the other way round.
+# Plain ints: combining pyzmq's flag enums costs more than a send. Socket options are faster as enums.
 NOT_LAST = int(zmq.NOBLOCK) | int(zmq.SNDMORE)
 LAST = int(zmq.NOBLOCK)
 READABLE = int(zmq.POLLIN)
 COPIED_SIZE_BYTES_MAX = 1 << 17
-"""Copying less is cheaper than sharing it with the thread that sends, or with libzmq's buffers."""
+"""Below this size, copying is cheaper than zero-copy."""
 
 
 def bind(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> None:
-    """Bind a socket everywhere.
+    """Bind a socket to all endpoints.
 
     Raises
     ------
     StartError
-        An endpoint is taken, or cannot be had on this machine.
+        An endpoint is in use or unavailable.
     """
     for endpoint in endpoints:
         try:
@@ -40,7 +40,7 @@ def bind(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> None:
 
 
 def readable(socket: zmq.Socket[bytes]) -> bool:
-    """Say whether a message has arrived."""
+    """Return whether a message has arrived."""
     return int(socket.getsockopt(zmq.EVENTS)) & READABLE != 0
 
 

@@ -31,34 +31,34 @@ from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
 
-WORK_S, TIDY_UP_S = 0.0025, 0.001  # of one turn of the coordinator's loop
-FIRST_SHARE, SHARE = 1 / 3, 2 / 3  # of its time: a bulk load must not outrun what carries its rows over
-TIDY_UP_SHARE = 0.1  # nobody waits for it
+WORK_S, TIDY_UP_S = 0.0025, 0.001  # per event-loop iteration
+FIRST_SHARE, SHARE = 1 / 3, 2 / 3  # CPU fractions; catching up must outpace a bulk load
+TIDY_UP_SHARE = 0.1  # clean-up is not urgent
 INDEX_BUCKETS = 1_024  # renumbered in one go: less than half a millisecond
-LEFTOVERS = 1_024  # predicates of the old epoch let go of in one go
+LEFTOVERS = 1_024  # old predicates freed per step
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class CatalogueCompactor:
-    """The change from one epoch to the next.
+    """Drives the cutover from one epoch to the next.
 
     Parameters
     ----------
     registry : Registry
     scheduler : Scheduler
     moved : callable
-        Called when `registry.catalogue` has become another one.
+        Called after `registry.catalogue` is replaced.
     failed : callable
-        Called with a build that was given up, and why.
+        Called with an abandoned build and its error.
     is_in_use : callable
-        Tells whether anybody publishes at a moment; see `Throttle`.
+        Reports whether publishers are active; see `Throttle`.
 
     Attributes
     ----------
     moves : int
-        Epochs that have begun.
+        Number of completed cutovers.
     last : dict
-        What the last one was: rows, what was dropped, how long the last step took.
+        Statistics of the last cutover.
     """
 
     def __init__(
@@ -79,13 +79,13 @@ class CatalogueCompactor:
         self._is_settling = False
         self._pace = Throttle(FIRST_SHARE, SHARE, is_in_use)
         self._tidy_up_pace = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
-        self._is_level = False  # nothing was left to carry over when last looked at
+        self._is_level = False  # the copy had caught up at the last check
         self.moves = 0
         self.last: dict[str, Any] = {}
 
     @fault_point("epoch.begin")
     def begin(self, built: wire.Built) -> list[Instruction]:
-        """Take a generation over a copy of the catalogue; the scheduler knows it and holds it."""
+        """Start the cutover for a generation that the scheduler is holding."""
         self._build = built
         try:
             self._move = self._registry.begin_move(_attach(built))
@@ -102,12 +102,12 @@ class CatalogueCompactor:
 
     @property
     def busy(self) -> bool:
-        """There is something to do now, not only to wait for."""
+        """Whether there is work that can run now."""
         has_rest = bool(self._leftovers) or self._is_settling
         return has_rest or (self._move is not None and not self._is_level)
 
     def wait_s(self, now_s: float) -> float:
-        """Return when there is something to do, in seconds from a moment by `time.monotonic`."""
+        """Return the seconds until the next slice is due."""
         return self._pace_now.rest_s(now_s) if self.busy else math.inf
 
     @property
@@ -115,7 +115,7 @@ class CatalogueCompactor:
         return self._tidy_up_pace if self._move is None else self._pace
 
     def work(self) -> list[Instruction]:
-        """Do a little if it is time for it; return what follows from it."""
+        """Run one slice if due; return the resulting instructions."""
         pace = self._pace_now
         if (self._move is None and not self.busy) or pace.rest_s(monotonic()):
             return []
@@ -162,7 +162,7 @@ class CatalogueCompactor:
         return instructions
 
     def _tidy_up(self) -> None:
-        """Let go of what only the old epoch had, little by little: a million objects take long to free."""
+        """Free the old epoch's objects in slices, to avoid a long pause."""
         if self._is_settling:
             self._is_settling = self._registry.settle(INDEX_BUCKETS)
             return

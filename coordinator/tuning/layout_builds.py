@@ -63,7 +63,7 @@ class LayoutBuildService:
             self.resources.slab.release(batch.chunk_idx)
 
     def told(self, message: wire.FromTuner, now_s: float) -> None:
-        """Take a message of the tuner."""
+        """Handle a message from the tuner."""
         tuner = self.tuner
         match message:
             case wire.TunerHello():
@@ -113,7 +113,7 @@ class LayoutBuildService:
             self.backend.send_tuner(request)
 
     def form_groups(self, now_s: float) -> None:
-        """Ask for groups of listeners if they are due, and offer those that are there."""
+        """Request multicast groups if due, and offer finished ones."""
         tuner = self.tuner
         if tuner.ready and tuner.building is None and not self.epochs.busy:
             registry, layout = self.registry, self.scheduler.current
@@ -125,14 +125,14 @@ class LayoutBuildService:
         self.multicast.invite(self.groups.offer(now_s), now_s)
 
     def _measured(self, costs: dict[str, float]) -> None:
-        """Take over what deliveries cost, unless that could not be measured."""
+        """Apply the measured delivery costs, if any."""
         multicast = self.multicast
         multicast.costs_measured = bool(costs)
         if costs:
             multicast.rule = multicast.rule._replace(costs=DeliveryCosts(**costs))
 
     def published(self, generation: int) -> None:
-        """A generation is in force."""
+        """Record that a generation became active."""
         self.resources.count.add("generations", 1)
         base_rows = self.scheduler.generations[generation].base_counts[0]
         self.registry.base_rows = base_rows
@@ -142,7 +142,7 @@ class LayoutBuildService:
         release_memory()
 
     def refused(self, generation: int, error: dict[str, Any], now_s: float) -> list[Instruction]:
-        """A worker cannot map a generation; give one up that comes with an epoch."""
+        """Handle a failure to map a generation, abandoning its compaction if it has one."""
         if generation != self.scheduler.pending:
             return []
         if self.scheduler.is_held:
@@ -151,11 +151,11 @@ class LayoutBuildService:
         return []
 
     def unlinked(self, segment: str) -> None:
-        """Nobody asks for a segment any more; the tuner may have it."""
+        """Ask the tuner to drop an unlinked segment."""
         self.backend.send_tuner(wire.DropSegment(segment))
 
     def catalogue_changed(self) -> None:
-        """Changes are in force."""
+        """Report applied changes to the rebuild policy."""
         registry = self.registry
         newly, self._removed_seen = registry.removed_in_base - self._removed_seen, registry.removed_in_base
         rows = registry.catalogue.counts().rows

@@ -28,14 +28,14 @@ class _Shard:
 
 @dataclass(slots=True)
 class LayoutReports:
-    """Reports on the generation in force, and on one that is being attached.
+    """Reports on the active generation, and on one that is being attached.
 
     Attributes
     ----------
     generation : int
         Of `lookups`.
     lookups : list of AttributeLookup
-        How the attributes' values find their labels; the first ones where there are very many.
+        Label lookup method per attribute; truncated if there are many.
     """
 
     generation: int = 0
@@ -62,11 +62,11 @@ class LayoutReports:
             sums.work += work
 
     def forget_observed(self) -> None:
-        """Shards are others from now on."""
+        """Discard the observations after the shard count changes."""
         self._observed.clear()
 
     def encoder(self) -> dict[str, str]:
-        """Return in words, by attribute, how values are looked up; for ``status``."""
+        """Describe each attribute's lookup method for ``status``."""
         words = {}
         for name, numbers, number_count, texts, text_count in self.lookups:
             kinds = [("numbers", numbers, number_count), ("texts", texts, text_count)]

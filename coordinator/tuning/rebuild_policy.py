@@ -16,24 +16,24 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 DELTA_COST_SHARE_MAX = 0.10
-DELTA_ROWS_MIN = 256  # below this a fold costs more than it can save
+DELTA_ROWS_MIN = 256  # below this a rebuild costs more than it saves
 DELTA_ROWS_LARGE_MIN = 16_384
 DELTA_ROWS_LARGE_SHARE = 1.0
-"""Of the layout's rows: while a load doubles them, all builds together cost two of the last."""
+"""Relative to the layout's rows. With doubling, all builds of a load cost twice the last one."""
 LEFT_SHARE_MAX = 0.5
-"""Of a costly delta, that would be there again after a build."""
-CHURN_TOLERANCE_FACTOR = 8.0  # of a build's cost, where it would be there again
+"""A build is useful if at most this fraction of the delta would regrow during it."""
+CHURN_TOLERANCE_FACTOR = 8.0  # multiple of the build cost to tolerate under high churn
 LOOK_INTERVAL_S = 1.0
-MOMENT_S, MOMENTS_MAX = 0.25, 256  # how many rows there were, for about a minute: builds take less
+MOMENT_S, MOMENTS_MAX = 0.25, 256  # about a minute of row-count history
 QUIET_S = 0.5
 QUIET_SHARE = 0.01
 SAMPLE_GROWTH = 4.0
 DEAD_SHARE_MAX = 0.10
 BUILD_TIME_FACTOR = 20.0  # building for statistics alone takes at most a twentieth of the tuner's time
 CAN_WAIT = frozenset(("asked for", "delta at rest", "better statistics", "new statistics"))
-"""Reasons that do not grow while a generation is built; it may take longer, so that no batch does."""
+"""Non-urgent reasons; these builds may run more slowly to protect batch latency."""
 SMOOTHING = 0.2
-# Dead rows go with a new epoch when they are a third of all, or fewer but nothing else is going on.
+# Compact when a third of the rows are dead, or fewer if changes have paused.
 RECLAIM_ROWS_MIN = 4_096
 RECLAIM_SHARE = 1 / 3
 RECLAIM_REST_S = 2.0
@@ -47,17 +47,17 @@ class RebuildPolicy:
     Attributes
     ----------
     retune_interval_s : float
-        Least time between two generations built for better statistics alone.
+        Minimum time between builds triggered only by statistics.
     delta_cost_us : int
-        What the delta has cost the workers since the generation in force was published.
+        Worker time spent on the delta since the last swap.
     samples_count : bool
-        Whether tables are chosen by the sample; else another sample is no reason to build.
+        Whether tables are chosen from the sample, so that a new sample justifies a build.
     moments : deque of (float, int)
-        When there were how many rows.
+        History of (time, row count).
     look_at_s : float
-        Not before is a costly delta looked at again.
+        Earliest time to reassess an expensive delta.
     build_s, build_cpu_s : float
-        What the last build took, and took of a processor: it gives way to everything else.
+        Wall and CPU time of the last build, which runs at low priority.
     """
 
     retune_interval_s: float
@@ -82,14 +82,14 @@ class RebuildPolicy:
     look_at_s: float = 0.0
 
     def measured(self, base_us: int, delta_us: int) -> None:
-        """Take the time of one task, split into kernel and delta (moving averages)."""
+        """Update the moving averages with one task's layout and delta times."""
         self.base_us += SMOOTHING * (base_us - self.base_us)
         self.delta_us += SMOOTHING * (delta_us - self.delta_us)
         self.delta_cost_us += delta_us
 
     def changed(self, rows: int, now_s: float, removed: int = 0, dead_rows: int = 0) -> None:
-        """The catalogue now has so many rows, `dead_rows` of them dead, `removed` more in the layout."""
-        if rows < self.rows:  # a new epoch has numbered them anew
+        """Record the total and dead row counts, and the rows newly `removed` from the layout."""
+        if rows < self.rows:  # compaction renumbered the rows
             self.moments.clear()
         if not self.moments or now_s - self.moments[-1][0] >= MOMENT_S:
             self.moments.append((now_s, rows))
@@ -105,13 +105,13 @@ class RebuildPolicy:
         self.removed_since_build = 0
 
     def published(self, base_rows: int, now_s: float) -> None:
-        """A generation that covers `base_rows` is in force."""
+        """A generation that covers `base_rows` is active."""
         self.base_rows = base_rows
         self.built_at_s = now_s
         self.delta_us, self.delta_cost_us = 0.0, 0
 
     def reclaims(self, now_s: float) -> bool:
-        """Tell whether the next generation should come with a new epoch, which leaves dead rows behind."""
+        """Return whether the next build should also compact the catalogue."""
         if now_s < self.reclaim_from_s:
             return False
         if self.asked:
@@ -155,7 +155,7 @@ class RebuildPolicy:
         return None
 
     def _is_of_use(self, now_s: float, live_from: Callable[[int], int]) -> bool:
-        """Tell whether a build would leave a good deal less of the delta, or it has been borne for long."""
+        """Return whether a build would shrink the delta substantially, or is overdue."""
         if self.delta_cost_us >= CHURN_TOLERANCE_FACTOR * 1e6 * self.build_cpu_s:
             return True
         begun_s = now_s - self.build_s

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 INTERVAL_S = 1.0
 KEPT_DIFFERENCES = 16
 MATCHES_MAX = 100_000
-"""Of an event that is checked: its answer travels in a message, which the coordinator has to write."""
+"""Events with more matches are not checked, to bound the message size."""
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -33,7 +33,7 @@ class SelfCheck:
     row_count : int
         Subscriptions that one event a second is compared with; 0: none. May be set at any time.
     checks, rows, differences : int
-        What was done in this life.
+        Totals since start-up.
     """
 
     row_count: int
@@ -79,7 +79,7 @@ class SelfCheck:
             log.error("ALARM: the self-check found a wrong answer: %s", shown)
 
     def status(self) -> dict[str, Any]:
-        """Return what ``status`` tells of it."""
+        """Return the self-check status."""
         return {
             "rows_per_event": self.row_count,
             "events": self.checks,

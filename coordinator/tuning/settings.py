@@ -46,7 +46,7 @@ class RuntimeSettings:
         self._apply()
 
     def _recovered(self) -> Settings:
-        """Return what was kept, without what may not be any more."""
+        """Load and validate the stored settings."""
         kept = read_settings(self.data_dir)
         try:
             for name, value in kept.values.items():
@@ -63,7 +63,7 @@ class RuntimeSettings:
         Raises
         ------
         ProtocolError, LimitError, StoreError
-            There is none of that name, it cannot have this value, or that cannot be kept; nothing is changed.
+            The name or value is invalid, or saving failed; nothing is changed.
         """
         if value is None and name in NAMES:
             values = {known: kept for known, kept in self._settings.values.items() if known != name}
@@ -72,39 +72,39 @@ class RuntimeSettings:
         self._take(msgspec.structs.replace(self._settings, values=values))
 
     def freeze(self, is_frozen: bool) -> None:
-        """Have the tuner keep the tables of the last layout, or follow events and subscriptions again.
+        """Freeze or unfreeze the current layout's choice of tables.
 
-        Before there is a layout of subscriptions, the first one's tables are those that are kept.
+        If there is no layout yet, the first one's tables are frozen.
 
         Raises
         ------
         StoreError
-            It cannot be kept; nothing is changed.
+            Saving failed; nothing is changed.
         """
         if is_frozen != self._settings.is_frozen:
             tables = self._layout_tables() if is_frozen else None
             self._take(msgspec.structs.replace(self._settings, is_frozen=is_frozen, tables=tables))
 
     def layout_built(self) -> None:
-        """Freeze the tables of a layout that has just been built where there were none to freeze before."""
+        """Complete a freeze that was waiting for the first layout."""
         if not self._settings.is_frozen or self._settings.tables is not None:
             return
         tables = self._layout_tables()
         if tables is not None:
             try:
                 self._take(msgspec.structs.replace(self._settings, tables=tables))
-            except StoreError as error:  # nobody asks just now, and the next generation is another occasion
+            except StoreError as error:  # retried after the next build
                 log.warning("tables are not frozen yet: %s", error)
 
     def take_statistics(self, facts: dict[str, Any] | None) -> None:
-        """Have tables chosen by statistics whose copy is in the data directory; None: by a sample again.
+        """Use imported statistics, or live sampling if `facts` is None.
 
-        A generation is built with them as soon as can be.
+        This requests a rebuild.
 
         Raises
         ------
         StoreError
-            It cannot be kept; nothing is changed.
+            Saving failed; nothing is changed.
         """
         statistics = None if facts is None else msgspec.convert(facts, ImportedStatistics)
         if statistics == self._settings.statistics:
@@ -146,16 +146,16 @@ class RuntimeSettings:
         return self._settings.values.get(name, default)
 
     def tell_tuner(self) -> None:
-        """Say what was set; to each tuner process when it is ready, too."""
+        """Send the settings to the tuner; also called after it restarts."""
         kept = self._settings.statistics
         path = None if kept is None else str(self.data_dir / kept.file)
         tables = self._settings.tables
         self.backend.send_tuner(Tune(_thresholds(self._settings), tables, path))
 
     def told(self) -> dict[str, Any]:
-        """Return everything that may be set, as it is, and what of it was set (the rest has its default).
+        """Return all current settings and which of them are overridden.
 
-        ``auto``: it follows from measured costs.
+        ``auto`` means derived from measured costs.
         """
         thresholds = asdict(_thresholds(self._settings))
         thresholds["multicast_threshold"] = self.multicast.rule.threshold
@@ -175,7 +175,7 @@ def _thresholds(settings: Settings) -> Thresholds:
 
 
 def _checked(name: Any, value: Any) -> float:
-    """Return a value that something of that name can have; else raise `ProtocolError` or `LimitError`."""
+    """Validate a setting's value; raises `ProtocolError` or `LimitError`."""
     if name not in NAMES:
         raise ProtocolError("unknown setting", seen=name, limit=list(NAMES))
     number = _number(name, value)

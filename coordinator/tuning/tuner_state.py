@@ -20,16 +20,16 @@ from pubsub_cluster.shm.segments.owner import Owner, SegmentName, unlink_segment
 from pubsub_cluster.tuner import messages as wire
 
 SAMPLE_INTERVAL_S = 1.0
-"""The tuner looks at all of a batch, and an event that comes alone is answered before it has woken up."""
+"""Sampling is infrequent because waking the tuner costs more than matching a single event."""
 FIRST_SAMPLES, FIRST_SAMPLES_INTERVAL_S = 1_536, 0.05
 HURRIED_EVENTS_MIN = 32
-"""So many events are wanted soon, of batches that bring many: tables that were chosen by a hundred are
-visibly worse, and where each event comes alone, haste would be work beside every twentieth of a second."""
-LOOKED_AT_ROWS_MAX = 16_384  # evenly of a large delta: all of ten million take tens of milliseconds
+"""Batches of at least this size are sampled more often at first, since a small sample gives poor tables. For
+smaller batches that is not worth the overhead."""
+LOOKED_AT_ROWS_MAX = 16_384  # sample size; scanning ten million rows takes tens of milliseconds
 RESPAWN_DELAY_S = 0.5
 FAILURE_PAUSE_S_MAX = 60.0
 EPOCH_PAUSE_S_MAX = 600.0
-SILENCE_S_MAX = 30.0  # idle, it speaks every second
+SILENCE_S_MAX = 30.0  # an idle tuner sends a heartbeat every second
 BUILD_S_MAX = 900.0
 HISTORY_LENGTH = 64
 
@@ -51,10 +51,10 @@ class TunerState:
     Attributes
     ----------
     owner : Owner
-        In whose name the tuner's segments are created.
+        Owner of the segments that the tuner creates.
     policy : RebuildPolicy
     grouping_since_s : float or None
-        When it was asked for groups that it is forming.
+        Time of the pending grouping request.
     """
 
     owner: Owner
@@ -76,7 +76,7 @@ class TunerState:
     constants: dict[str, float] = field(default_factory=dict)
 
     def wants_sample(self, event_count: int, now_s: float) -> bool:
-        """Lend it the batch of so many events that was just answered?"""
+        """Return whether to lend the tuner the batch just matched."""
         hurries = event_count >= HURRIED_EVENTS_MIN and self.policy.sample_count < FIRST_SAMPLES
         interval_s = FIRST_SAMPLES_INTERVAL_S if hurries else SAMPLE_INTERVAL_S
         return self.ready and self.lent_chunk is None and now_s - self.sampled_at_s >= interval_s
@@ -98,7 +98,7 @@ class TunerState:
     ) -> wire.BuildLayout | None:
         """Return the request for a new generation if one is due; `pending`: one is still being attached.
 
-        It comes with a new epoch when enough of the catalogue is dead at `version`, or over at `now_us`.
+        The build also compacts the catalogue if enough rows are removed at `version` or expired at `now_us`.
         """
         if not self.ready or self.building is not None or pending or now_s < self.paused_until_s:
             return None
@@ -116,11 +116,11 @@ class TunerState:
         self.next_epoch += bool(epoch)
         self.policy.started()
         named = self.building.generation, tuple(counts), version, catalogue.name
-        # After a failure it does not wait: it may have hung for want of the processor.
+        # A retry is urgent: the failure may have been CPU starvation.
         return wire.BuildLayout(*named, epoch, now_us, reason in CAN_WAIT and not self.failures)
 
     def built(self, message: wire.Built, now_s: float) -> None:
-        """A generation is complete; remember how it came about."""
+        """Record a completed build."""
         build, self.building = self.building, None
         self.failures = 0
         self.policy.build_s = now_s - build.started_s if build else 0.0
@@ -138,9 +138,9 @@ class TunerState:
         self.summary = record
 
     def failed(self, message: wire.BuildFailed, now_s: float) -> None:
-        """No generation; it will be tried again, later each time.
+        """Record a failed build and retry with backoff.
 
-        One that came with an epoch is tried without: what is dead waits, matching does not.
+        A failed compaction is retried as a plain build, since matching speed matters more than space.
         """
         if self.building is None or self.building.epoch:
             self._pause_epochs(now_s)
@@ -151,7 +151,7 @@ class TunerState:
         self.history = [*self.history[1 - HISTORY_LENGTH :], record]
 
     def moved(self) -> None:
-        """A new epoch is in force."""
+        """A new epoch is active."""
         self.epoch_failures = 0
 
     def _pause_epochs(self, now_s: float) -> None:
@@ -161,7 +161,7 @@ class TunerState:
         )
 
     def refused(self, generation: int, error: dict[str, Any], now_s: float) -> None:
-        """A worker cannot map a complete generation: it is built again, later each time."""
+        """Rebuild, with backoff, a generation that a worker could not map."""
         self._pause(now_s)
         self.policy.asked = True
         record = {"generation": generation, "error": error}
@@ -172,7 +172,7 @@ class TunerState:
         self.paused_until_s = now_s + min(FAILURE_PAUSE_S_MAX, 2.0 ** min(self.failures, DOUBLINGS_MAX))
 
     def hangs(self, now_s: float) -> bool:
-        """Tell whether it has been silent for longer than it can be at its work."""
+        """Return whether the tuner has exceeded its build or heartbeat timeout."""
         if not self.ready:
             return False
         if self.building is not None:
@@ -187,7 +187,7 @@ class TunerState:
             self._pause(now_s)
             if self.building.epoch:
                 self._pause_epochs(now_s)
-            # Its name is known, so a half-written segment does not outlive its writer.
+            # Remove any partially written segment.
             unlink_segment(str(SegmentName(self.owner, "layout", self.building.generation)))
             for kind in ("catalogue", "moved"):
                 if self.building.epoch:
@@ -202,6 +202,6 @@ class TunerState:
 
 
 def estimate_live(columns: CatalogueColumns, first: int, stop: int, version: int) -> int:
-    """Estimate how many rows of [first, stop) are not removed at `version`; of few rows it is the number."""
+    """Estimate the live rows in [first, stop) at `version`; exact for small ranges."""
     step = (stop - first) // LOOKED_AT_ROWS_MAX + 1
     return step * int(np.count_nonzero(~is_removed(columns, slice(first, stop, step), version)))

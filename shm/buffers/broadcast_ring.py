@@ -19,11 +19,11 @@ from pubsub_cluster.shm.segments.segment import Owner
 
 FAMILY = "broadcast_ring"
 SHARE_MAX = 4
-"""A record takes a fourth of the ring at most: a reader has time to copy it."""
+"""A record may fill at most a quarter of the ring, so that readers have time to copy it."""
 
 
 class BroadcastRing:
-    """The writer's side.
+    """The writing end of the ring.
 
     Attributes
     ----------
@@ -45,14 +45,14 @@ class BroadcastRing:
         Raises
         ------
         SegmentError
-            No room.
+            Not enough shared memory.
         """
         lengths = {"ring_bytes": size_bytes - size_bytes % ALIGN_BYTES}
         return cls(FamilySegment.create(FAMILY, lengths, generation, owner))
 
     @property
     def facts(self) -> dict[str, object]:
-        """What a reader needs: the segment, where in it the end and the records lie, and their size."""
+        """The segment name, offsets and size that a reader needs."""
         spans = self._family.plan.spans
         return {
             "segment": self._family.name,

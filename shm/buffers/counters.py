@@ -72,16 +72,16 @@ class CounterReader:
         return found
 
     def task(self, slot_idx: int) -> int:
-        """Return the task that a slot's process is at, or was when it died; 0: none."""
+        """Return a slot's current task, or its last if the process died; 0 if none."""
         return int(self._tasks[slot_idx])
 
     def close(self) -> None:
-        """Let go of the segment."""
+        """Release the segment."""
         self._family.close()
 
 
 class CounterSegment(CounterReader):
-    """The creator's side, which also reads."""
+    """Creates, owns and reads the counter segment."""
 
     @classmethod
     def create(
@@ -99,7 +99,7 @@ class CounterSegment(CounterReader):
         Raises
         ------
         SegmentError
-            No room, or the names are not as they have to be.
+            There is not enough shared memory, or the names are invalid.
         """
         encoded = [name.encode() for name in names]
         if len(set(names)) < len(names) or not all(0 < len(text) <= NAME_SIZE_BYTES_MAX for text in encoded):
@@ -150,10 +150,10 @@ class CounterWriter:
         self.set(name, self._values[name] + amount)
 
     def begin(self, task_id: int) -> None:
-        """Say which task this process is at from now on; 0: none."""
+        """Record this process's current task; 0 for none."""
         self._tasks[self._task_idx] = task_id
 
     def set(self, name: str, value: int) -> None:
-        """Set a counter that is a level rather than a count."""
+        """Set a gauge."""
         self._values[name] = value
         self._words[self._word_idx[name]] = value

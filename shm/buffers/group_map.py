@@ -14,7 +14,7 @@ from pubsub_cluster.shm.segments.owner import Owner
 
 FAMILY = "group_map"
 UNICAST = -1
-"""Instead of a group: events in such a cell are told one by one."""
+"""Marks a cell whose events are sent by unicast."""
 
 
 class GroupMap(NamedTuple):
@@ -27,7 +27,7 @@ class GroupMap(NamedTuple):
     of_cell : int32[cells]
         Group of each cell, numbered from 1; or `UNICAST`.
     members : sequence of int32[m]
-        Of the groups 1, 2, ...: places among the owners that were asked for, ascending.
+        For groups 1, 2, ...: ascending indices into the requested owners.
     """
 
     grid_json: bytes
@@ -41,7 +41,7 @@ def write_group_map(groups: GroupMap, number: int, owner: Owner) -> str:
     Raises
     ------
     SegmentError
-        No room; nothing is left behind.
+        Not enough shared memory; nothing is left behind.
     """
     start = np.cumsum([0, *map(len, groups.members)])
     lengths = {
@@ -60,7 +60,7 @@ def write_group_map(groups: GroupMap, number: int, owner: Owner) -> str:
 
 
 def read_group_map(name: str) -> GroupMap:
-    """Return the groups in a segment, in memory of one's own.
+    """Return a private copy of the groups in a segment.
 
     Raises
     ------

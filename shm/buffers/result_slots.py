@@ -23,15 +23,15 @@ _COLUMNS = ("first_event", "event_count", "match_count", "counts", "rows")
 
 
 class ResultSlots:
-    """All slots, for both sides; made by `create` or `attach`.
+    """A segment of result slots, for writer and reader; use `create` or `attach`.
 
     Attributes
     ----------
     slot_count : int
     page_rows_max : int
-        Most rows of one page.
+        Maximum rows per page.
     page_events_max : int
-        Most events of one page.
+        Maximum events per page.
     """
 
     def __init__(self, family: FamilySegment) -> None:
@@ -48,7 +48,7 @@ class ResultSlots:
         Raises
         ------
         SegmentError
-            No room.
+            Not enough shared memory.
         """
         words = max(slot_size_bytes // 4, SLOT_WORDS_MIN)
         page_events = words // EVENTS_SHARE
@@ -99,14 +99,14 @@ class ResultSlots:
         Raises
         ------
         SegmentError
-            The slot holds no page that adds up: its worker is not to be trusted.
+            The page is inconsistent, which indicates a faulty worker.
         """
         slot_first, slot_events, slot_matches, slot_counts, slot_rows = self._slot(slot_idx)
         event_count, match_count = slot_events[0], slot_matches[0]
         if 0 <= event_count <= self.page_events_max and 0 <= match_count <= self.page_rows_max:
-            # Without sign: a count that is negative then makes the sum larger than any page.
+            # Unsigned, so that a negative count makes the sum exceed any page size.
             counts = slot_counts[:event_count].view(np.uint32)
-            if event_count == 1:  # as every single event: an array less
+            if event_count == 1:  # fast path for single events
                 offsets = np.array((0, counts[0]), np.int64)
             else:
                 offsets = np.zeros(event_count + 1, np.int64)
@@ -120,7 +120,7 @@ class ResultSlots:
         )
 
     def close(self) -> None:
-        """Let go of the segment."""
+        """Release the segment."""
         self._known.clear()
         self._family.close()
 

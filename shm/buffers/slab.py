@@ -35,7 +35,7 @@ _ENTRY_BYTES = 16  # start and size of a buffer
 
 
 class ChunkHead(NamedTuple):
-    """What stands in a chunk before the buffers, made once for payloads that differ in their buffers alone.
+    """The bytes before a chunk's buffers, reusable for payloads of the same shape.
 
     Attributes
     ----------
@@ -43,7 +43,7 @@ class ChunkHead(NamedTuple):
         Directory and header.
     header_size, buffer_count : int
     start_bytes, stop_bytes : int
-        Where the buffers stand.
+        Byte range of the buffers.
     """
 
     text: bytes
@@ -65,14 +65,14 @@ def chunk_head(header_json: bytes, sizes: Sequence[int]) -> ChunkHead:
 
 
 class ChunkBuffers(Sequence[memoryview]):
-    """The buffers of a payload, and where in their chunk they lie.
+    """A payload's buffers and their offsets in the chunk.
 
     Parameters
     ----------
     content : uint8[]
         The chunk, read-only.
     starts, sizes : tuple of int
-        Bytes; the same objects for payloads that lie alike.
+        In bytes; shared between payloads of the same shape.
 
     Attributes
     ----------
@@ -121,7 +121,7 @@ def _read_head(text: bytes, first_bytes: int, content_size: int, chunk_idx: int)
 
 
 class _Chunk(NamedTuple):
-    """A chunk's columns as the coordinator writes them: stores without arrays."""
+    """A chunk's columns as views for fast scalar writes."""
 
     content: memoryview
     header_size: memoryview
@@ -161,9 +161,8 @@ class SlabReader:
     def read(self, chunk_idx: int) -> tuple[dict[str, Any], ChunkBuffers]:
         """Return header and buffers of the payload in a chunk.
 
-        The header is not to be changed, and is the same object for payloads that lie alike. The buffers are
-        read-only views, valid until the coordinator releases the chunk (their memory stays mapped longer,
-        with other contents).
+        The header is shared between payloads of the same shape and must not be modified. The buffers are
+        read-only views whose contents are valid until the coordinator releases the chunk.
 
         Raises
         ------
@@ -198,13 +197,13 @@ class SlabReader:
         return content
 
     def close(self) -> None:
-        """Let go of the segment; buffers stay mapped."""
+        """Release the segment; buffers stay mapped."""
         self._contents.clear()
         self._family.close()
 
 
 class BatchSlab(SlabReader):
-    """The coordinator's side: place and release."""
+    """The coordinator's view of the slab, which allocates and releases chunks."""
 
     def __init__(self, family: FamilySegment, reserved: bool) -> None:
         super().__init__(family)
@@ -230,16 +229,16 @@ class BatchSlab(SlabReader):
         Parameters
         ----------
         chunk_count : int
-            Batches that may be in the cluster at once.
+            Maximum batches in flight.
         batch_size_bytes_max : int
-            Most bytes of all buffers of a batch (`Limits.batch_size_bytes_max`).
+            Maximum total buffer size of a batch.
         reserve : bool
             True takes all memory now, so that `place` can never run out of it.
 
         Raises
         ------
         SegmentError
-            No room.
+            Not enough shared memory.
         """
         lengths = {"chunks": chunk_count, "content_bytes": batch_size_bytes_max + CHUNK_EXTRA_BYTES}
         return cls(FamilySegment.create(FAMILY, lengths, generation, owner, reserve), reserve)
@@ -284,12 +283,11 @@ class BatchSlab(SlabReader):
         Parameters
         ----------
         head : ChunkHead
-            Of the whole; all its buffers have one size.
+            Head of the combined payload, whose buffers have equal size.
         blocks : sequence of bytes-like
-            Each has a like part of every column, one behind the other, each filled up to a multiple of eight
-            bytes.
+            Each holds an equal part of every column, padded to multiples of eight bytes.
         size_bytes : int
-            Of such a part, without what fills it up.
+            Size of one part without padding.
         """
         content = self._open_chunk(head)
         if content is None:
@@ -325,7 +323,7 @@ class BatchSlab(SlabReader):
         return content
 
     def release(self, chunk_idx: int) -> None:
-        """Give a chunk back; no reader looks at it any more."""
+        """Free a chunk that has no more readers."""
         if chunk_idx in self._free or not 0 <= chunk_idx < self.chunk_count:
             raise ValueError(f"chunk {chunk_idx} of {self.chunk_count} is not in use")
         self._free.append(chunk_idx)

@@ -34,7 +34,7 @@ class RowColumns(NamedTuple):
     id_text : uint8[sum of id_sizes]
         UTF-8 of the ids, one after the other.
     owner : str or None
-        Of all of them.
+        Owner of all the subscriptions.
     """
 
     predicates: Sequence[Predicate]

@@ -72,7 +72,7 @@ def encode_predicates(
     constant_count : int
         Constants that are in the catalogue already.
     heap : Heap
-        Takes the bytes of texts.
+        Receives the string data.
     """
     records: list[Record] = []
     constants: list[Record] = []

@@ -23,7 +23,7 @@ GONE = -1
 
 
 class Renumbered(NamedTuple):
-    """New numbers by old ones; `GONE` for what stayed behind.
+    """Maps old numbers to new ones; `GONE` for dropped items.
 
     Attributes
     ----------
@@ -40,7 +40,7 @@ class Renumbered(NamedTuple):
 
 
 class RowsRead(NamedTuple):
-    """Rows of a catalogue with everything numbered as it is there.
+    """Rows read from a catalogue, with their original numbering.
 
     Attributes
     ----------
@@ -114,7 +114,7 @@ def copy_live_rows(
     ----------
     columns : CatalogueColumns
     counts : CatalogueCounts
-        What there is; later rows are not looked at.
+        Extent of the source; later rows are ignored.
     version : int
     store : CatalogueStore
         Empty; written to.
@@ -135,7 +135,7 @@ def copy_live_rows(
     rows = live_rows(columns, counts.rows, version)
     blocks = [rows[block] for block in blocks_of(len(rows))]
     used = np.zeros(counts.predicates, np.bool_)
-    owned = np.zeros(counts.owners + 1, np.bool_)  # the last one stands for nobody
+    owned = np.zeros(counts.owners + 1, np.bool_)  # the last entry is for rows without an owner
     for block in blocks:
         read = read_rows(columns, counts.windows, block, now_us)
         used[read.predicates] = True

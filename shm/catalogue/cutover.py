@@ -30,13 +30,13 @@ class Copy(NamedTuple):
     ----------
     store : CatalogueStore
     counts : CatalogueCounts
-        What it holds.
+        Item counts of the copy.
     numbers : Renumbered
-        Where everything went that the catalogue held then.
+        Old-to-new maps at the time of copying.
     version : int
         Rows that were removed up to it are not copied.
     rooms : Renumbered, optional
-        `numbers` with room behind them for those of what came since; both are written to.
+        The arrays behind `numbers`, with spare capacity for later items; both are modified.
     """
 
     store: CatalogueStore
@@ -47,14 +47,14 @@ class Copy(NamedTuple):
 
 
 class CatalogueCutover:
-    """Makes a copy the catalogue.
+    """Incrementally brings a copy up to date so that it can replace the catalogue.
 
     Parameters
     ----------
     old : CatalogueWriter
-        Goes on being written until `finish`.
+        Remains writable until `finish`.
     copy : Copy
-        Of `old` as of some moment.
+        An earlier copy of `old`.
     """
 
     def __init__(self, old: CatalogueWriter, copy: Copy) -> None:
@@ -66,14 +66,14 @@ class CatalogueCutover:
         self._predicates = _Numbers(copy.numbers.predicates, rooms.predicates)
         self._owners = _Numbers(copy.numbers.owners, rooms.owners)
         self._known_rows = len(copy.numbers.rows)
-        self._looked_at = 0  # of them, for removals between the copy and now
+        self._looked_at = 0  # rows scanned for removals since the copy
         self._known_predicates = len(copy.numbers.predicates)
         self._known_owners = len(copy.numbers.owners)
         self._interned_predicates = self._interned_owners = 0
         attributes = np.flatnonzero(copy.numbers.attributes != GONE)
         names = {self._reader.attribute_name(int(old_idx)): new for new, old_idx in enumerate(attributes)}
         self.new = CatalogueWriter(copy.store, copy.counts, names)
-        self._removed = old.note_removals()  # last: nobody gives up a move that could not begin
+        self._removed = old.note_removals()  # last, so that a failed constructor needs no clean-up
 
     @property
     def rows_left(self) -> int:
@@ -121,7 +121,7 @@ class CatalogueCutover:
         return self._rows.array
 
     def _carry_earlier_removals(self) -> None:
-        """Carry over those between the copy and the beginning of the move, of a slice of the rows."""
+        """Transfer a slice of the removals made between the copy and the start of the cutover."""
         first, stop = self._looked_at, min(self._looked_at + SLICE_REMOVALS, self._known_rows)
         removed = self._old.columns.removed_version[first:stop]
         self._carry_removals(first + np.flatnonzero(removed > self._version))
@@ -135,7 +135,7 @@ class CatalogueCutover:
         ]
 
     def give_up(self) -> None:
-        """Leave the old catalogue as it is."""
+        """Abandon the cutover."""
         self._old.ignore_removals()
 
     def _intern_predicates(self) -> None:
@@ -184,7 +184,7 @@ class CatalogueCutover:
 
 
 class _Numbers:
-    """New numbers by old ones, for more and more old ones, in room that begins with those that are known."""
+    """A growable map from old numbers to new ones."""
 
     def __init__(self, numbers: I4, room: I4) -> None:
         self._room: npt.NDArray[Any] = room
@@ -196,7 +196,7 @@ class _Numbers:
         return self._room[: self._count]
 
     def grow(self, count: int) -> None:
-        """Make it `count` long; what is new is `GONE`."""
+        """Extend to `count` entries, filling with `GONE`."""
         if count > len(self._room):
             more = np.zeros(max(count, len(self._room) * 3 // 2) - len(self._room), np.int32)
             self._room = np.concatenate((self._room, more))

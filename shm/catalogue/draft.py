@@ -49,10 +49,10 @@ class NewRow(NamedTuple):
     handle : int
     subscription_id : str
     owner : str or None
-        None: nobody is told (row owner -1).
+        None disables notifications (row owner -1).
     form : NormalForm or Conjunction
     valid_from, valid_until : int or None
-        Microseconds since the epoch, first moment inside and first moment outside; None is unbounded.
+        Half-open validity window in microseconds since the epoch; None is unbounded.
     """
 
     handle: int
@@ -75,7 +75,7 @@ class NewRows(NamedTuple):
 
 
 def capacity_needed(new_row: NewRow) -> CatalogueCounts:
-    """Return what a row needs at most, when nothing of it is known to the catalogue yet."""
+    """Return the most space that a row can need, assuming it shares nothing."""
     form = new_row.form
     if isinstance(form, Conjunction):
         form = form.normal_form()
@@ -106,7 +106,7 @@ def capacity_needed(new_row: NewRow) -> CatalogueCounts:
 
 
 class Draft:
-    """One append on its way: what is new is collected here, and can be forgotten."""
+    """Collects the new items of one append, with rollback."""
 
     def __init__(
         self,
@@ -120,13 +120,13 @@ class Draft:
         self._attributes = attributes
         self._owners = owners
         self._heap = Heap(counts.heap)
-        self._vocabularies: list[Vocabulary] = []  # that were told numbers of new predicates
+        self._vocabularies: list[Vocabulary] = []  # those that cached new predicate numbers
         self.new_predicates: list[Predicate] = []
         self._new_attributes: dict[str, Record] = {}  # heap start and size, by name
         self._new_owners: dict[str, Record] = {}
 
     def forget(self) -> None:
-        """Take back all that has been interned."""
+        """Undo all interning."""
         for vocabulary in self._vocabularies:
             vocabulary.forget_literals()
         for predicate in self.new_predicates:
@@ -160,7 +160,7 @@ class Draft:
         return self.slices_of(numbered, columns)
 
     def collect_columns(self, rows: RowColumns, columns: CatalogueColumns) -> tuple[Slices, CatalogueCounts]:
-        """The same for rows that are columns already."""
+        """Like `collect`, for columnar input."""
         row_count = len(rows.handles)
         positive = self.number_predicates(rows.predicates)
         numbered = NumberedRows(
@@ -179,7 +179,7 @@ class Draft:
         return self.slices_of(numbered, columns)
 
     def slices_of(self, rows: NumberedRows, columns: CatalogueColumns) -> tuple[Slices, CatalogueCounts]:
-        """The same for rows that are numbered already, what they are numbered by included."""
+        """Like `collect`, for rows already numbered through this draft."""
         counts = self._counts
         tables, shared_counts = self._shared_items()
         slices: Slices = []
@@ -337,7 +337,7 @@ class Draft:
         return None if UNNUMBERED in literals else literals
 
     def _number_conjunction(self, form: Conjunction) -> list[int]:
-        """Return the positive literal of each predicate, and let its vocabulary have them."""
+        """Return the positive literal of each predicate, caching it in the vocabulary."""
         vocabulary = form.vocabulary
         known = vocabulary.literals(self._literals)
         mine = [known[number] for number in form.numbers]
@@ -364,7 +364,7 @@ class Draft:
         return positive
 
     def number_of_owner(self, name: str | None) -> int:
-        """Return the number of an owner; -1 for nobody."""
+        """Return an owner's number, or -1 for None."""
         return -1 if name is None else self._intern_name(name, self._owners, self._new_owners)
 
     def _number_of_attribute(self, name: str) -> int:

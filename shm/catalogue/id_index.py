@@ -27,7 +27,7 @@ LOAD = 6
 """Ids per bucket, on average; where a bucket waits to be split it is up to twice as many."""
 MANY_IDS = 8  # fewer are done one by one
 SPLIT_AT_ONCE = 16  # buckets: hardly slower than splitting one
-FIRST_BITS = 10  # of the number of buckets, at least; they are no bits of the tag
+FIRST_BITS = 10  # initial bucket bits, disjoint from the tag's
 TAG_BITS = 31
 FILLED_AT_ONCE = 1 << 16
 _FIRST_MASK = (1 << FIRST_BITS) - 1
@@ -43,25 +43,24 @@ class IdIndex:
     id_of : callable
         Gives the UTF-8 of a row's text id.
     ids_max : int
-        Address space is set aside for so many; pages that were never used cost nothing. More are held, too,
-        but slowly.
+        Number of ids to reserve address space for. Exceeding it works but is slow.
     """
 
     def __init__(self, id_of: Callable[[int], bytes], ids_max: int = 1 << 20) -> None:
         self._id_of = id_of
-        self._doubled = _FIRST_MASK + 1  # buckets at the last doubling; of these so many are split
+        self._doubled = _FIRST_MASK + 1  # bucket count at the last doubling
         self._split = 0
         most = 1 << max(FIRST_BITS, (ids_max // LOAD).bit_length())
         self._pools = [mmap.mmap(-1, 4 * SLOTS * most, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) for _ in "tr"]
         self._tags, self._rows = (np.frombuffer(pool, np.int32).reshape(most, SLOTS) for pool in self._pools)
         self._tag_at, self._row_at = (memoryview(pool).cast("i") for pool in self._pools)
-        self._full: dict[str, int] = {}  # ids whose buckets were full when they came
-        self._old_full: dict[str, int] = {}  # of these the ids whose rows are to be renumbered before use
+        self._full: dict[str, int] = {}  # overflow from full buckets
+        self._old_full: dict[str, int] = {}  # overflow entries not yet renumbered
         self._count = 0
         self._new_row = _NONE
         self._is_old = untouched_zeros(most, np.bool_)  # buckets whose rows are to be renumbered before use
         self._has_old = False
-        self._settled = 0  # buckets, from the first one, that are not old
+        self._settled = 0  # leading buckets already renumbered
 
     def __len__(self) -> int:
         return self._count
@@ -104,7 +103,7 @@ class IdIndex:
         return listed
 
     def add(self, text_id: str, row: int) -> None:
-        """Enter an id that is not there yet."""
+        """Insert a new id."""
         if self._count >= LOAD * (self._doubled + self._split):
             self._grow(self._count + LOAD * SPLIT_AT_ONCE)
         first, tag = self._home(text_id)
@@ -117,7 +116,7 @@ class IdIndex:
         self._count += 1
 
     def add_many(self, text_ids: Sequence[str], first_row: int) -> None:
-        """Enter ids that are not there yet, none of them twice, with rows that follow each other."""
+        """Insert distinct new ids with consecutive rows."""
         if len(text_ids) < MANY_IDS:
             for row, text_id in enumerate(text_ids, first_row):
                 self.add(text_id, row)
@@ -136,20 +135,20 @@ class IdIndex:
                     self._full[text_ids[number]] = first_row + number
                 left, home, slot = left[has_room], home[has_room], slot[has_room]
             self._rows[home, slot] = rows[left]
-            is_mine = self._rows[home, slot] == rows[left]  # of several for a slot one has it
+            is_mine = self._rows[home, slot] == rows[left]  # one writer wins each contested slot
             self._tags[home[is_mine], slot[is_mine]] = tag[left[is_mine]]
             left = left[~is_mine]
         self._count += len(text_ids)
 
     def fill(self, text_ids: Sequence[str]) -> None:
-        """Enter the ids of rows 0, 1, 2, ..., none of them twice; only while there are none."""
+        """Initialise an empty index with the distinct ids of rows 0, 1, 2, ..."""
         if self._count:
             raise ValueError(f"the index already contains {self._count} ids")
         for first in range(0, len(text_ids), FILLED_AT_ONCE):
             self.add_many(text_ids[first : first + FILLED_AT_ONCE], first)
 
     def move(self, text_id: str, row: int) -> None:
-        """Give an id that is there another row."""
+        """Change the row of an existing id."""
         at, _ = self._locate(text_id)
         if at < 0:
             self._full[text_id] = row
@@ -157,7 +156,7 @@ class IdIndex:
             self._row_at[at] = row
 
     def remove(self, text_id: str) -> int:
-        """Take an id that is there out; return its row."""
+        """Remove an existing id and return its row."""
         at, row = self._locate(text_id)
         if at < 0:
             del self._full[text_id]
@@ -167,13 +166,13 @@ class IdIndex:
         return row
 
     def remove_many(self, text_ids: Sequence[str], are_theirs: Callable[[I4], bool]) -> I4:
-        """Take different ids that are there out, as `remove` does; return their rows.
+        """Remove distinct existing ids and return their rows.
 
         Parameters
         ----------
         text_ids : sequence of str
         are_theirs : callable
-            Tells whether so many rows, all there, are those of the ids: cheaper than to compare their texts.
+            Confirms that the candidate rows belong to the ids, more cheaply than comparing strings.
         """
         if len(text_ids) < MANY_IDS:
             return np.array([self.remove(text_id) for text_id in text_ids], np.int32)
@@ -190,7 +189,7 @@ class IdIndex:
         return rows
 
     def renumber(self, new_row: I4, id_of: Callable[[int], bytes]) -> None:
-        """Give every id another row, in a moment: buckets follow one by one, see `settle`.
+        """Renumber all rows lazily; see `settle`.
 
         Parameters
         ----------
@@ -208,7 +207,7 @@ class IdIndex:
         self._settled = 0
 
     def settle(self, bucket_count: int) -> bool:
-        """Renumber so many buckets, or make them fewer where many ids have gone; False when all is done."""
+        """Renumber or merge up to `bucket_count` buckets; return False when done."""
         if self._has_old:
             first, self._settled = self._settled, self._settled + bucket_count
             self._renumber(np.arange(first, min(self._settled, self._bucket_count)))
@@ -228,7 +227,7 @@ class IdIndex:
         self._is_old[old] = False
 
     def _full_row(self, text_id: str, missing: int = -1) -> int:
-        """Return the row of an id whose bucket was full; `missing` where it is not one."""
+        """Return the row of an overflow id, or `missing`."""
         row = self._full.get(text_id, missing)
         if row < 0 and (old := self._old_full.pop(text_id, -1)) >= 0:
             row = self._full[text_id] = int(self._new_row[old])
@@ -290,7 +289,7 @@ class IdIndex:
         return -1, self._full_row(text_id)
 
     def _grow(self, count: int) -> None:
-        """Split buckets until there are enough for so many ids, or as many as can be."""
+        """Split buckets until `count` ids fit or the maximum is reached."""
         enough = min(-(-count // LOAD), len(self._tags))
         while (missing := enough - self._bucket_count) > 0:
             stop = min(self._split + missing, self._doubled)
@@ -307,7 +306,7 @@ class IdIndex:
                 self._doubled, self._split = 2 * self._doubled, 0
 
     def _shrink(self, bucket_count: int) -> bool:
-        """Undo up to so many splits, where half of the ids have gone; False when that is not so."""
+        """Undo up to `bucket_count` splits if the load has halved; otherwise return False."""
         if self._bucket_count <= _FIRST_MASK + 1 or 2 * self._count >= LOAD * self._bucket_count:
             return False
         if not self._split:
@@ -328,7 +327,7 @@ class IdIndex:
         return True
 
     def _give_back(self, first: int, stop: int) -> None:
-        """Let the system have the pages of buckets that are not in use any more."""
+        """Release the pages of unused buckets."""
         page = mmap.PAGESIZE // (4 * SLOTS)
         first = -(-first // page) * page
         if first < stop:

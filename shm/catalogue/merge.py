@@ -26,7 +26,7 @@ def append_packed(writer: CatalogueWriter, packed: PackedCatalogue, handles: U8 
     packed : PackedCatalogue
         In memory or in a mapped file.
     handles : uint64[rows], optional
-        Instead of those that the rows have.
+        Replacement handles.
 
     Raises
     ------

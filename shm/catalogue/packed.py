@@ -73,7 +73,7 @@ def _starts(sizes: Any) -> I8:
 
 
 def _renumbered(numbers: Any, count: int) -> tuple[I4, I8]:
-    """Return numbers of a pool without gaps (negative ones stay), and which of the pool are left."""
+    """Renumber densely, preserving negatives; return the new numbers and the items kept."""
     used = np.zeros(count, np.bool_)
     used[numbers[numbers >= 0]] = True
     fresh = np.cumsum(used) - 1
@@ -98,7 +98,7 @@ def _windows(columns: CatalogueColumns, counts: CatalogueCounts, rows: I4) -> Ar
 
 
 def _clauses(columns: CatalogueColumns, rows: I4, found: Arrays) -> I4:
-    """Enter where the rows' clauses and the clauses' literals start; return the literals as they are."""
+    """Pack the clause and literal offsets; return the literals, not yet renumbered."""
     first, count, is_program = clause_ranges(columns, rows)
     clause_start = 2 * _starts(count)
     clause_start[1:] += is_program
@@ -110,7 +110,7 @@ def _clauses(columns: CatalogueColumns, rows: I4, found: Arrays) -> I4:
 
 
 def _predicates(columns: CatalogueColumns, counts: CatalogueCounts, predicates: I8, found: Arrays) -> None:
-    """Enter the predicates that are left, their attributes and constants."""
+    """Pack the remaining predicates with their attributes and constants."""
     for name in CatalogueColumns._fields:
         if name.startswith("predicate_"):
             found[name] = getattr(columns, name)[predicates]
@@ -127,7 +127,7 @@ def _predicates(columns: CatalogueColumns, counts: CatalogueCounts, predicates: 
     number, constants = _renumbered(np.concatenate([*ends, members]), counts.constants)
     found["predicate_lo_whole"][has_lo] = number[: len(ends[0])]
     found["predicate_hi_whole"][has_hi] = number[len(ends[0]) : len(ends[0]) + len(ends[1])]
-    # The members of a predicate lie side by side, and still do.
+    # A predicate's members stay contiguous.
     member_number = number[len(number) - len(members) :]
     member_first = _starts(found["predicate_constant_count"])[:-1]
     has_members = found["predicate_constant_count"] > 0
@@ -138,7 +138,7 @@ def _predicates(columns: CatalogueColumns, counts: CatalogueCounts, predicates: 
 
 
 def _heap(columns: CatalogueColumns, owners: I8, found: Arrays) -> None:
-    """Enter the texts of what is left, one after the other, and where each starts now."""
+    """Pack the remaining strings and update their offsets."""
     texts = np.flatnonzero(found["constant_kind"] == ValueKind.TEXT)
     starts = [
         found["constant_whole"][texts],
@@ -163,7 +163,7 @@ def _heap(columns: CatalogueColumns, owners: I8, found: Arrays) -> None:
 def known_items(
     columns: CatalogueColumns, counts: CatalogueCounts
 ) -> tuple[dict[Predicate, int], dict[str, int], dict[str, int]]:
-    """Return what a writer knows of its catalogue: literals by predicate, attributes and owners by name."""
+    """Rebuild a writer's dictionaries of predicates, attributes and owners."""
     attributes = _names(columns, columns.attribute_name_start, columns.attribute_name_size, counts.attributes)
     owners = _names(columns, columns.owner_name_start, columns.owner_name_size, counts.owners)
     name_of = [*attributes, None]  # the last one, -1, is none

@@ -53,7 +53,7 @@ class CatalogueReader:
 
     @classmethod
     def over(cls, packed: PackedCatalogue) -> CatalogueReader:
-        """Read packed live rows where they lie, in memory or in a mapped file."""
+        """Read a packed catalogue in place, in memory or in a mapped file."""
         columns: dict[str, Any] = {name: column.view() for name, column in packed.columns.items()}
         columns["removed_version"] = np.zeros(packed.counts.rows, np.int64)
         for column in columns.values():
@@ -150,7 +150,7 @@ class CatalogueReader:
         return offsets, self.columns.id_text[id_byte].tobytes()
 
     def close(self) -> None:
-        """Let go of the segment; columns stay valid."""
+        """Release the segment; columns stay valid."""
         if self._family is not None:
             self._family.close()
 

@@ -16,11 +16,11 @@ from pubsub_cluster.language.arrays import I4, I8, U8
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 
 BLOCK_ROWS = 1 << 17
-HANDLE_BITS = 44  # with events_per_batch_max = 2**20 at most this leaves room in 64 bits for 2**44 handles
+HANDLE_BITS = 44  # leaves 20 of 64 bits for the event index
 
 
 def blocks_of(count: int) -> Iterator[slice]:
-    """Cut so many rows or clauses into slices; what is worked out of one at a time takes little memory."""
+    """Split `count` items into slices, to bound temporary memory."""
     return (slice(first, min(first + BLOCK_ROWS, count)) for first in range(0, count, BLOCK_ROWS))
 
 
@@ -49,7 +49,7 @@ def id_ranges(columns: CatalogueColumns, rows: I4) -> tuple[I8, I8]:
 
 
 def event_handle_keys(offsets: I8, handles: U8, first_event: int = 0) -> U8:
-    """Return numbers in the order of (event, handle), for handles grouped by event from `first_event` on."""
+    """Return (event, handle) sort keys for handles grouped by event, starting at `first_event`."""
     events = np.arange(first_event, first_event + len(offsets) - 1, dtype=np.uint64) << np.uint64(HANDLE_BITS)
     keys: U8 = np.repeat(events, np.diff(offsets)) | handles
     return keys
@@ -74,7 +74,7 @@ def live_rows(columns: CatalogueColumns, row_count: int, version: int) -> I4:
 
 
 def _ascend(handle: U8, rows: I4) -> bool:
-    """Say whether the handles of rows ascend; block by block."""
+    """Return whether the handles of rows ascend; block by block."""
     blocks = (handle[rows[first : first + BLOCK_ROWS + 1]] for first in range(0, len(rows), BLOCK_ROWS))
     return all(bool((block[1:] >= block[:-1]).all()) for block in blocks)
 

@@ -23,13 +23,13 @@ RESERVE_STEP_FIRST = 1 << 13  # items; 64 KiB of an int64 column
 RESERVE_STEP_MAX = 1 << 17  # items; 1 MiB of an int64 column
 FIRST_EPOCH = 1
 ROWS_PER_SUBSCRIPTION = 2  # dead rows stay until they are a third of all, and while the rest is copied
-ROWS_AHEAD = 4096  # rows beyond those of subscriptions: for changes on their way
+ROWS_AHEAD = 4096  # headroom for changes in flight
 # A literal, 2 * predicate + negated, and a clause are an int32; where ids and literals start is a uint32.
 ITEMS_MAX = {"predicates": 1 << 30, "clauses": (1 << 31) - 1, "id_bytes": (1 << 32) - 1, "literals": 1 << 31}
 
 
 class CatalogueCounts(NamedTuple):
-    """How many items of each pool there are: what a reader may look at. Travels in messages.
+    """The number of items in each pool; sent in messages to bound what readers may access.
 
     The names are the length symbols of the family ``catalogue``, in its order.
     """
@@ -117,7 +117,7 @@ assert CatalogueColumns._fields == tuple(_SYMBOLS), "CatalogueColumns and the ta
 
 
 def capacity_for(rows_max: int) -> CatalogueCounts:
-    """Return the room of every pool for `rows_max` rows."""
+    """Return the capacity of every pool for `rows_max` rows."""
     room = (
         max(rows_max * per_row, least) for per_row, least in zip(CAPACITY_PER_ROW, CAPACITY_MIN, strict=True)
     )
@@ -132,7 +132,7 @@ def capacity_for(rows_max: int) -> CatalogueCounts:
 
 
 def rows_for(subscriptions_max: int) -> int:
-    """Return the rows of a catalogue that may hold so many live subscriptions, and the dead among them."""
+    """Return the row capacity for `subscriptions_max` live subscriptions plus dead rows."""
     return min(ROWS_PER_SUBSCRIPTION * subscriptions_max + ROWS_AHEAD, int(np.iinfo(np.int32).max))
 
 
@@ -147,7 +147,7 @@ def view_columns(family: FamilySegment, *, writable: bool) -> CatalogueColumns:
 
 
 class CatalogueStore:
-    """The writer's side of the room: capacity, and pages reserved so far.
+    """Writable catalogue storage: its capacity and reserved pages.
 
     Parameters
     ----------
@@ -165,18 +165,18 @@ class CatalogueStore:
 
     @classmethod
     def create(cls, rows_max: int, owner: Owner, generation: int) -> CatalogueStore:
-        """Make a shared one."""
+        """Create a store in shared memory."""
         lengths = capacity_for(rows_max)._asdict()
         return cls(FamilySegment.create(FAMILY, lengths, generation, owner, reserve=False))
 
     @classmethod
     def attach(cls, name: str, counts: CatalogueCounts) -> CatalogueStore:
-        """Take over a shared one that another process has filled for this one; raises `SegmentError`."""
+        """Attach a store filled by another process; raises `SegmentError`."""
         return cls(FamilySegment.attach(FAMILY, name, writable=True), counts)
 
     @classmethod
     def private(cls, rows_max: int) -> CatalogueStore:
-        """Make one in private memory."""
+        """Create a store in private memory."""
         return cls(FamilySegment.private(FAMILY, capacity_for(rows_max)._asdict()))
 
     def make_room(self, counts: CatalogueCounts) -> None:
@@ -187,7 +187,7 @@ class CatalogueStore:
         LimitError
             A pool is too small.
         SegmentError
-            No memory; says need and free.
+            Not enough shared memory.
         """
         if not any(map(gt, counts, self._reserved.values())):
             return

@@ -43,7 +43,7 @@ class CatalogueWriter:
     ----------
     store : CatalogueStore
     counts : CatalogueCounts
-        What it holds already; `know_predicates` and `know_owners` must be told of it before the first append.
+        Existing contents; call `know_predicates` and `know_owners` before the first append.
     attributes : dict of str to int, optional
         Numbers of the attributes that it holds already.
 
@@ -78,11 +78,11 @@ class CatalogueWriter:
 
     @classmethod
     def in_memory(cls, capacity: int = 1 << 20) -> CatalogueWriter:
-        """Make an empty catalogue of `capacity` rows in private memory; untouched room costs nothing."""
+        """Create an empty catalogue of `capacity` rows in lazily allocated private memory."""
         return cls(CatalogueStore.private(capacity))
 
     def know_predicates(self, predicates: Iterable[Predicate]) -> None:
-        """Take over the next predicates that the columns hold already, in their order."""
+        """Intern the next predicates already stored in the columns, in order."""
         first = len(self.predicates)
         self.predicates += predicates
         for number in range(first, len(self.predicates)):
@@ -93,13 +93,13 @@ class CatalogueWriter:
         return self._owners.get(name)
 
     def know_owners(self, names: Iterable[str]) -> None:
-        """Take over the next owners that the columns hold already, in their order."""
+        """Intern the next owners already stored in the columns, in order."""
         for name in names:
             self._owners[name] = len(self._owners)
 
     @property
     def store(self) -> CatalogueStore:
-        """The room; `CatalogueReader.of` reads it."""
+        """The underlying storage."""
         return self._store
 
     @property
@@ -109,7 +109,7 @@ class CatalogueWriter:
 
     @property
     def capacity(self) -> CatalogueCounts:
-        """The most items of each pool."""
+        """The capacity of each pool."""
         return self._store.capacity
 
     def counts(self) -> CatalogueCounts:
@@ -117,7 +117,7 @@ class CatalogueWriter:
         return self._counts
 
     def ensure_capacity(self, needed: CatalogueCounts) -> None:
-        """Reserve room for `needed` more items of each pool, so that a later append cannot fail.
+        """Reserve space for `needed` more items, so that a later append cannot fail.
 
         Raises
         ------
@@ -178,7 +178,7 @@ class CatalogueWriter:
         return self.append_rows(NewRows(*zip(*rows, strict=True)))
 
     def append_rows(self, rows: NewRows) -> int:
-        """Do the same for subscriptions that are given field by field."""
+        """Like `append_many`, with one sequence per field."""
         return self.write(lambda draft: draft.collect(rows, self.columns))
 
     def append_columns(self, rows: RowColumns) -> int:
@@ -213,7 +213,7 @@ class CatalogueWriter:
 
     @fault_point("catalogue.remove")
     def remove(self, row: int, version: int) -> None:
-        """Say that `version` is the first one that does not see `row`; a row is removed once."""
+        """Mark `row` as removed from `version` on; a row can be removed only once."""
         if not 0 <= row < self._counts.rows or version <= 0 or self.columns.removed_version[row]:
             raise ValueError(f"row {row} of {self._counts.rows} cannot be removed at version {version}")
         self.columns.removed_version[row] = version
@@ -235,22 +235,22 @@ class CatalogueWriter:
             self._noted.append(of)
 
     def note_removals(self) -> list[npt.NDArray[np.int64]]:
-        """Return a list to which the rows are added that are removed from now on; for the last caller."""
+        """Start recording removed rows in the returned list, replacing any earlier list."""
         self._noted = []
         return self._noted
 
     def ignore_removals(self) -> None:
-        """Stop it."""
+        """Stop recording removals."""
         self._noted = None
 
     def take_dictionaries(self) -> list[Any]:
-        """Give away what the writer remembers of predicates and owners; nothing is appended any more."""
+        """Detach and return the interning dictionaries; no appends may follow."""
         taken: list[Any] = [self._owners, self._literals, self.predicates]
         self._owners, self._literals, self.predicates = {}, {}, []
         return taken
 
     def take_over(self, packed: PackedCatalogue) -> None:
-        """Hold what was packed (`shm.catalogue.packed`); only while the catalogue is empty.
+        """Load a packed catalogue into this empty one.
 
         Raises
         ------
@@ -268,7 +268,7 @@ class CatalogueWriter:
         self.know_owners(owners)
 
     def close(self) -> None:
-        """Let go of the segment."""
+        """Release the segment."""
         self._store.family.close()
 
     def unlink(self) -> None:

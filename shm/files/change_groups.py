@@ -18,7 +18,7 @@ from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
 SUBSCRIBE, UPDATE, UNSUBSCRIBE = 1, 2, 3
 GROUP_CHANGES = 1_000
-"""Of a group that is written in one go: a few milliseconds for which other writers of a table wait."""
+"""Changes per group; writing one blocks other writers for a few milliseconds."""
 _GROUP = "changes-"
 
 
@@ -38,7 +38,7 @@ class Change(NamedTuple):
     valid_from, valid_until : int or None
         Microseconds since the epoch.
     metadata : bytes or None
-        JSON; None also in tables from before there was any.
+        JSON; None if absent, as in older logs.
     """
 
     version: int
@@ -58,12 +58,12 @@ _decode = msgspec.msgpack.Decoder(list[Change]).decode
 
 
 def decode_changes(body: bytes, crc: int | None, path: Path) -> list[Change]:
-    """Return a group's changes; `crc` is None in groups from before there was any.
+    """Decode a group of changes; `crc` is None in older logs.
 
     Raises
     ------
     StoreError
-        They are not those that were written.
+        The group is damaged.
     """
     try:
         if crc is not None and zlib.crc32(body) != crc:

@@ -46,7 +46,7 @@ _CATALOGUE_COLUMNS = [name for name in CatalogueColumns._fields if name != "remo
 
 
 class PartInfo(NamedTuple):
-    """What the manifest says of a part.
+    """The manifest entry of a part.
 
     Attributes
     ----------
@@ -63,7 +63,7 @@ class PartInfo(NamedTuple):
 
 
 class ChangesInfo(NamedTuple):
-    """What the manifest says of a file of changes.
+    """The manifest entry of a change file.
 
     Attributes
     ----------
@@ -88,9 +88,9 @@ class LayoutGeneration(NamedTuple):
     schema : Schema
     parts : tuple of PartInfo
     facts : dict
-        What else the builder has to say.
+        Additional build information.
     changes : tuple of ChangesInfo
-        In the order of their versions; none where a folder is for matching alone.
+        In version order; empty if the folder supports matching only.
     """
 
     folder: Path
@@ -136,7 +136,7 @@ class MappedChanges(NamedTuple):
     Attributes
     ----------
     groups : iterator of (bytes, list of Change)
-        As in a change table.
+        As in a change log.
     handle : uint64[n]
         Of each change.
     metadata : dict of str to bytes
@@ -161,7 +161,7 @@ def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> Pa
     Raises
     ------
     OSError
-        The disk is full, say.
+        The file cannot be written.
     """
     with PackedWriter(path, PART_KIND) as file:
         for name in _CATALOGUE_COLUMNS:
@@ -203,14 +203,14 @@ def write_changes(
 
 
 def map_changes(path: Path) -> MappedChanges:
-    """Map a file of changes; raises `StoreError`, of a damaged group when its turn comes."""
+    """Map a change file; a damaged group raises `StoreError` when it is iterated."""
     with opened(path, CHANGES_KIND) as file:
         metadata = msgspec.msgpack.decode(file.column("metadata").tobytes(), type=dict[str, bytes])
         return MappedChanges(read_groups(file), file.column("handle"), metadata)
 
 
 def part_attributes(path: Path) -> list[str]:
-    """Return the names of the attributes that a part asks for; little more than these is read.
+    """Return the attribute names that a part uses, without reading the whole file.
 
     Raises
     ------
@@ -256,7 +256,7 @@ def begin_generation(root: Path) -> tuple[int, Path]:
 
 
 def publish_generation(root: Path, made: LayoutGeneration) -> None:
-    """Put a complete generation into force; take away those that are older than the last few."""
+    """Activate a complete generation and delete all but the last few."""
     body = {
         "format": FOLDER_FORMAT,
         "generation": made.generation,
@@ -282,13 +282,13 @@ def write_json(path: Path, body: dict[str, Any]) -> None:
 
 
 def open_folder(root: Path, generation: int | None = None) -> LayoutGeneration:
-    """Return what a folder holds.
+    """Read the manifest of a generation.
 
     Parameters
     ----------
     root : Path
     generation : int, optional
-        The one in force by default.
+        Defaults to the active generation.
 
     Raises
     ------

@@ -36,8 +36,8 @@ ALIGN_BYTES = 64
 PART_SUFFIX = ".part"
 STEP_SIZE_BYTES = 1 << 20
 WRITE_SIZE_BYTES = 128 << 10
-"""The system copies in one go what it is given, and nobody else gets that processor meanwhile: of those that
-wake there, one in a hundred waits 2.4 ms while megabytes are written one by one, and 0.4 ms with this."""
+"""Large writes hold the CPU in the kernel: other threads' p99 wake-up latency is 2.4 ms with megabyte writes
+and 0.4 ms with this size."""
 _HEAD = struct.Struct("<8sI52x")
 _TAIL = struct.Struct("<QQII8s8x")  # where the contents start, their bytes, their CRC-32, format, magic
 
@@ -48,9 +48,9 @@ class PackedWriter:
     Parameters
     ----------
     path : Path
-        What has this name is replaced by `finish`, not before.
+        Destination; an existing file is replaced only by `finish`.
     kind : str
-        What the file is; `PackedFile` asks for it.
+        Content type, checked when the file is opened.
     concurrent : bool
         Others may write the same path meanwhile: use a temporary name that no one else has.
     """
@@ -100,7 +100,7 @@ class PackedWriter:
 
     @fault_point("packed.finish")
     def finish(self, facts: dict[str, Any]) -> int:
-        """Write the contents with `facts`, put the file in its place; return its size in bytes."""
+        """Write the table of contents with `facts`, rename the file into place and return its size."""
         start = self._file.tell()
         contents = orjson.dumps({"kind": self._kind, "facts": facts, "sections": self._sections})
         self._file.write(contents)
@@ -123,7 +123,7 @@ class PackedWriter:
 
 @fault_point("packed.rename")
 def put_in_place(part: Path, path: Path) -> None:
-    """Give a complete file its name, durably."""
+    """Rename a complete file durably."""
     os.replace(part, path)
     _synchronise_names(path.parent)
 
@@ -162,7 +162,7 @@ class PackedFile:
         Raises
         ------
         StoreError
-            It is not there, or its bytes are not those that were written.
+            The column is missing or damaged.
         """
         section = self._sections.get(name)
         if section is None:
@@ -187,10 +187,10 @@ def opened(path: Path, kind: str) -> Iterator[PackedFile]:
     Raises
     ------
     StoreError
-        It cannot be read, is none, is of another format or kind, or is not complete.
+        The file is unreadable, truncated, or of the wrong format or kind.
     """
     try:
-        if not stat.S_ISREG(path.stat().st_mode):  # a pipe might be waited for without end
+        if not stat.S_ISREG(path.stat().st_mode):  # opening a pipe could block forever
             raise StoreError("the path is not a regular file", seen=str(path), remedy="Check the path.")
         if not path.stat().st_size:
             raise StoreError("the file is empty", seen=str(path), remedy="Use another file.")
@@ -202,7 +202,7 @@ def opened(path: Path, kind: str) -> Iterator[PackedFile]:
         raise StoreError("the file cannot be read", seen=f"{error} ({path})") from error
     data = memoryview(mapped)
     yield PackedFile(path, data, _contents(path, data, kind))
-    # Unmapped with the last array that looks into it.
+    # The mapping lives as long as any view of it.
 
 
 def _contents(path: Path, data: memoryview, kind: str) -> dict[str, Any]:

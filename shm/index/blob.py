@@ -71,29 +71,29 @@ HEAD_NOT_SIMPLE = (
     | INTERVAL_MASK << INTERVAL_SHIFT
     | TEST_MASK << TEST_SHIFT
 )
-"""What a section does not have that has only flag columns."""
+"""Head bits that are clear in a section with only flag columns."""
 
 LINE_WORDS = 16
 FRONT_ENTRIES, FRONT_COLUMNS = 8, 3
 FRONT_WORDS = 2 + 4 * FRONT_COLUMNS
-"""Of a block."""
+"""Words per prefilter block."""
 
 FRONT_BITS, FRONT_HALF = 7, 128
 FRONT_ONES = 0x0101010101010101
-"""What spreads a byte over all eight."""
+"""Multiplier that broadcasts a byte to all eight."""
 
 COLUMN_WIDE, COLUMN_FIRST, COLUMN_LAST, COLUMN_SORTED, COLUMN_SHIFT = 1, 2, 4, 8, 4
 HALF_BITS = 16
 BYTE_MAX, HALF_MAX = (1 << 8) - 1, (1 << HALF_BITS) - 1
 
 TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX = 1, 2, 4
-"""Bits of `table_mode`: positions stand at the key itself; different accesses may have one key; all parts but
-the last are those of the table before."""
+"""Bits of `table_mode`: the key indexes the table directly; distinct accesses may share a key; all parts but
+the last equal those of the previous table."""
 
 NO_POSITION = -1
 
 PROGRAM_HOLDS, PROGRAM_FAILS = -1, -2
-"""Where a step of a program leads when that is no other step."""
+"""Terminal jump targets of a program."""
 
 MANY_KEYS, MANY_CLAUSES = 1, 2
 """Of `row_many`: one clause under several keys, of which an event with one value per attribute has one at
@@ -111,12 +111,12 @@ def code_shifts(label_count: npt.NDArray[np.int64], bits_max: int = FRONT_BITS) 
 
 
 def row_words(interval_columns: Any) -> Any:
-    """Return the words of a row behind a front."""
+    """Return the words per row in a prefiltered section."""
     return (3 * interval_columns + 1) >> 1
 
 
 def front_words(entry_count: Any) -> Any:
-    """Return the words of a front's blocks."""
+    """Return the total words of a section's prefilter blocks."""
     return ((entry_count + FRONT_ENTRIES - 1) // FRONT_ENTRIES) * FRONT_WORDS
 
 

@@ -221,7 +221,7 @@ def first_text_label(spaces: CodeSpaces, attribute: int) -> int:
 
 
 def number_label(spaces: CodeSpaces, attribute: int, key: tuple[int, float]) -> int:
-    """Return the label of a number by its key; the plain form of what the encoder does."""
+    """Return the label of a number key; a reference implementation of the encoder."""
     first, stop = int(spaces.number_start[attribute]), int(spaces.number_start[attribute + 1])
     keys = list(
         zip(spaces.number_whole[first:stop].tolist(), spaces.number_part[first:stop].tolist(), strict=True)
@@ -239,7 +239,7 @@ def text_constants(spaces: CodeSpaces, attribute: int) -> list[bytes]:
 
 
 def text_label(spaces: CodeSpaces, attribute: int, text: bytes) -> int:
-    """Return the label of a text; the plain form of what the encoder does."""
+    """Return the label of a string; a reference implementation of the encoder."""
     constants = text_constants(spaces, attribute)
     at = bisect_left(constants, text)
     found = at < len(constants) and constants[at] == text

@@ -113,12 +113,12 @@ class LayoutView(NamedTuple):
 
     @property
     def has_fronts(self) -> bool:
-        """Whether some section has a front."""
+        """Whether any section has a block prefilter."""
         return bool(self._info("has_fronts"))
 
     @property
     def counts(self) -> CatalogueCounts:
-        """What of the catalogue the layout covers; later rows are the delta."""
+        """The part of the catalogue that the layout covers; later rows are the delta."""
         return CatalogueCounts(*(self._info(name) for name in CatalogueCounts._fields))
 
     @property
@@ -256,8 +256,7 @@ def layout_lengths(arrays: LayoutArrays) -> dict[str, int]:
 def move_layout(columns: list[Any], lengths: dict[str, int], generation: int, owner: Owner) -> FamilySegment:
     """Move a layout into a new shared segment; complete when this returns.
 
-    Each array is let go of when it is copied, so that the layout is not in memory twice unless the caller
-    keeps it.
+    Each array is released once copied, to avoid holding the layout twice.
 
     Parameters
     ----------
@@ -267,7 +266,7 @@ def move_layout(columns: list[Any], lengths: dict[str, int], generation: int, ow
         Their `layout_lengths`.
     generation : int
     owner : Owner
-        Process that answers for the segment.
+        The owning process.
 
     Returns
     -------
@@ -277,7 +276,7 @@ def move_layout(columns: list[Any], lengths: dict[str, int], generation: int, ow
     Raises
     ------
     SegmentError
-        Not enough room, or the generation exists.
+        There is not enough shared memory, or the generation exists.
     """
     made = FamilySegment.create("layout", lengths, generation, owner, reserve=False)
     try:

@@ -17,7 +17,7 @@ _LENGTH = re.compile(r"(?:([0-9]+) \* )?([a-z_]+|[0-9]+)(?: \+ ([0-9]+))?")
 
 
 class Span(NamedTuple):
-    """Where a column lies: byte offset (in the segment, or in its cell), dtype and number of items."""
+    """A column's byte offset (in its segment or cell), dtype and length."""
 
     offset_bytes: int
     dtype: np.dtype[np.generic]
@@ -65,7 +65,7 @@ def layout_version(family: str) -> int:
 
 
 def lengths_span(family: str) -> Span:
-    """Return where the lengths lie, right behind the stamp: int64[symbols] as in `length_symbols`."""
+    """Return the span of the lengths, which follow the stamp in `length_symbols` order."""
     return Span(HEADER_SIZE_BYTES, np.dtype(np.int64), len(length_symbols(family)))
 
 
@@ -106,7 +106,7 @@ def plan(family: str, lengths: Mapping[str, int]) -> Plan:
 
 
 def length_in(length_symbol: str, lengths: Mapping[str, int]) -> int:
-    """Return the number of items that a column's `length_symbol` says."""
+    """Evaluate a column's `length_symbol`."""
     factor, symbol, extra = _parse_length(length_symbol)
     return factor * (int(symbol) if symbol.isdigit() else lengths[symbol]) + extra
 

@@ -29,7 +29,7 @@ class Column(NamedTuple):
     ----------
     name : str
     dtype : str
-        NumPy's name, native byte order (the stamp tells a foreign one).
+        NumPy dtype name, in native byte order.
     length_symbol : str
         ``symbol``, ``symbol + 1``, ``8 * symbol`` or a number.
     unit : str
@@ -52,7 +52,7 @@ class Column(NamedTuple):
 
 
 class Frame(NamedTuple):
-    """How a family lies in its segment.
+    """The alignment and cell structure of a family.
 
     Attributes
     ----------

@@ -59,7 +59,7 @@ class FamilySegment:
 
     @classmethod
     def private(cls, family: str, lengths: Mapping[str, int]) -> FamilySegment:
-        """Make the same in private memory of this process."""
+        """Create a segment in private memory."""
         offsets = plan(family, lengths)
         made = cls(family, PrivateSegment(offsets.size_bytes), dict(lengths), offsets)
         made._write_lengths()
@@ -118,7 +118,7 @@ class FamilySegment:
         self.segment.reserve(start_bytes + first * item_bytes, (end - first) * item_bytes)
 
     def close(self) -> None:
-        """Let go of the segment; arrays stay valid."""
+        """Release the segment; arrays stay valid."""
         self._columns.clear()
         self.segment.close()
 

@@ -21,13 +21,13 @@ LAYOUT_VERSION = 1
 KIND_SIZE_BYTES_MAX = 16
 
 _BYTE_ORDER_MARK = 0x01020304
-# Native byte order on purpose: the mark tells a foreign one from ours. `=` forbids padding.
+# Native byte order, so that the mark detects a mismatch. `=` disables padding.
 _STAMP = struct.Struct("=8sIIqqq16sq")
 assert _STAMP.size == HEADER_SIZE_BYTES
 
 
 class Stamp(NamedTuple):
-    """What a segment says about itself.
+    """The fields of a segment's header.
 
     Attributes
     ----------
@@ -38,7 +38,7 @@ class Stamp(NamedTuple):
     generation : int
         Counts the segments of one kind of one owner.
     owner_pid, owner_start_ticks : int
-        Process that answers for the segment: its pid and its start time (clock ticks since boot).
+        The owner's pid and start time (clock ticks since boot).
     payload_size_bytes : int
         Size of the segment without the stamp.
     """
@@ -73,8 +73,7 @@ def read_stamp(buffer: memoryview, name: str) -> Stamp:
     Raises
     ------
     SegmentError
-        No stamp of ours, a foreign byte order, or a payload size that is not the segment's; `name` is for
-        the message.
+        The magic, byte order or payload size is wrong.
     """
     if len(buffer) < HEADER_SIZE_BYTES:
         raise SegmentError(

@@ -70,7 +70,7 @@ def current_owner(cluster_id: str) -> Owner:
 
 
 def owner_is_alive(owner: Owner) -> bool:
-    """Tell whether the very process that `owner` names still runs."""
+    """Return whether the owning process is still running."""
     return process_start_ticks(owner.pid) == owner.start_time_ticks
 
 

@@ -161,7 +161,7 @@ class _Views:
         return np.frombuffer(self._buffer, item, count, offset_bytes)
 
     def close(self) -> None:
-        """Let go of the segment; views stay valid. May be called again."""
+        """Release the segment; views stay valid. Idempotent."""
         self._buffer = None
 
 
@@ -232,14 +232,14 @@ class Segment(_Views):
         size_bytes : int
             Size with the stamp.
         owner : Owner
-            Process that answers for the segment: when it is dead, `sweep_dead` unlinks it.
+            The owning process; `sweep_dead` unlinks the segment after it dies.
         reserve : bool
             Reserve all pages now; False makes a sparse segment, of which only the stamp is reserved.
 
         Raises
         ------
         SegmentError
-            Not enough room (need and free bytes), or the name is taken.
+            There is not enough shared memory, or the name is taken.
         """
         name = str(SegmentName(owner, kind, generation))
         if parse_name(name) is None:
@@ -293,7 +293,7 @@ class Segment(_Views):
         Raises
         ------
         SegmentError
-            Missing, foreign, or with another stamp than expected (which says expected and found).
+            The segment is missing, belongs to another user or has the wrong stamp.
         """
         parts = parse_name(name)
         if parts is None:
@@ -326,7 +326,7 @@ class Segment(_Views):
         Raises
         ------
         SegmentError
-            No room; says the bytes needed and free. What was reserved before stays.
+            Not enough shared memory; earlier reservations remain.
         """
         if length_bytes <= 0:
             return
@@ -344,12 +344,12 @@ class Segment(_Views):
             raise SegmentError(f"cannot reserve pages of segment {self.name}", remedy=str(error)) from error
 
     def close(self) -> None:
-        """Let go of the map and of the descriptor; views stay valid. May be called again."""
+        """Release the mapping and descriptor; views stay valid. Idempotent."""
         super().close()
         self._memory.close()
 
     def unlink(self) -> None:
-        """Remove the name; maps of any process stay valid. May be called again."""
+        """Remove the name; maps of any process stay valid. Idempotent."""
         unlink_segment(self.name)
 
 

@@ -127,7 +127,7 @@ class OutboxStore:
     Raises
     ------
     StoreError
-        The file cannot be opened, is damaged, or is of another format.
+        The file cannot be opened, is damaged, or has an unsupported format.
     """
 
     def __init__(self, data_dir: Path, durability: str) -> None:
