@@ -16,7 +16,7 @@ from pubsub_cluster.algorithms.predicate_index import PredicateIndex
 from pubsub_cluster.language.arrays import I4, I8
 
 NO_OWNER = -1
-"""Owner of a number that is free."""
+"""The owner of a free id."""
 CAPACITY_MIN = 64
 
 
@@ -38,9 +38,9 @@ class ConjunctionStore:
 
     Attributes
     ----------
-    owner : int64[room]
+    owner : int64[capacity]
         `NO_OWNER` where a number is free, and from `bound` on.
-    size : int32[room]
+    size : int32[capacity]
         Number of predicates.
     predicates : PredicateIndex
     parts : Lists
@@ -56,7 +56,7 @@ class ConjunctionStore:
         self.parts = Lists(0)
         self.bound = 0
         self._free: list[int] = []
-        # By owner; found out when a deletion first asks, since that is a list for each of millions.
+        # Built lazily on the first deletion, because it needs one list per owner.
         self._numbers: defaultdict[int, list[int]] | None = None
 
     @property
@@ -65,7 +65,7 @@ class ConjunctionStore:
         return self.bound - len(self._free)
 
     def build(self, catalogue: Conjunctions) -> Parts:
-        """Take a catalogue in place of all that was there; conjunctions are numbered in its order."""
+        """Replace the contents with a catalogue; ids follow its order."""
         self.bound, self._free = len(catalogue.owner), []
         self.owner, self.size = catalogue.owner.copy(), np.diff(catalogue.stops).astype(np.int32)
         self.predicates = PredicateIndex()
@@ -95,9 +95,9 @@ class ConjunctionStore:
         return np.array(self._by_owner().get(owner, []), np.int32)
 
     def delete(self, owner: int) -> tuple[I4, Parts]:
-        """Remove the conjunctions of an owner; return what numbers and predicates they had.
+        """Remove an owner's conjunctions; return their ids and predicates.
 
-        A predicate that none has any more is gone from the index.
+        Predicates that are no longer used leave the index.
         """
         numbers = np.array(self._by_owner().pop(owner, []), np.int32)
         return numbers, self._drop(numbers)
@@ -117,7 +117,7 @@ class ConjunctionStore:
         return Parts(conjunction, predicate)
 
     def _take(self, count: int) -> I4:
-        """Return so many numbers, freed ones first."""
+        """Allocate ids, reusing freed ones first."""
         freed = [self._free.pop() for _ in range(min(count, len(self._free)))]
         bound = self.bound + count - len(freed)
         if bound > len(self.owner):

@@ -27,9 +27,9 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 ABSENT = math.nan
-"""No value: no predicate holds there. (``!=`` of IEEE numbers would.)"""
+"""An absent value satisfies no predicate, not even ``!=`` (unlike IEEE comparison)."""
 CONJUNCTIONS_MAX = 256
-"""Of one subscription."""
+"""Limit per subscription."""
 
 
 class Comparison(enum.IntEnum):
@@ -44,8 +44,7 @@ class Comparison(enum.IntEnum):
 
 
 WITH_ATTRIBUTE = len(Comparison)
-"""Added to a comparison with another dimension, whose number stands in place of the constant. Only a core
-that says so gets any."""
+"""Added to the operator when the constant is another dimension's number; needs `takes_attributes`."""
 
 
 class Conjunctions(NamedTuple):
@@ -75,7 +74,7 @@ class Core(Protocol):
     """A searchable data structure over `Conjunctions`."""
 
     def build(self, catalogue: Conjunctions) -> None:
-        """Take conjunctions in place of all that were there."""
+        """Replace the contents with these conjunctions."""
 
     def insert(self, more: Conjunctions) -> None:
         """Add all conjunctions of a new owner."""
@@ -106,9 +105,9 @@ _COMPARISON_OF = {
 }
 Refuses: TypeAlias = Callable[[Conjunctions], str | None]
 _WHY_KIND = {
-    PredicateKind.EXISTS: "whether an attribute exists is no comparison with a constant",
-    PredicateKind.TEXT: "a pattern on texts is no comparison with a constant",
-    PredicateKind.COMPARE: "a comparison of two attributes is no comparison with a constant",
+    PredicateKind.EXISTS: "an existence test is not a comparison with a constant",
+    PredicateKind.TEXT: "a string pattern is not a comparison with a constant",
+    PredicateKind.COMPARE: "a comparison of two attributes is not a comparison with a constant",
 }
 
 
@@ -118,7 +117,7 @@ class ConjunctionMatcher(RowMatcher):
     Parameters
     ----------
     name : str
-        For errors.
+        Used in error messages.
     make_core : callable
     schema : Schema
     refuses : callable, optional
@@ -204,7 +203,7 @@ def _conjunctions_of(
 
 
 def _alternatives(predicate: Predicate, dimensions: Dimensions) -> list[list[Triple]]:
-    """Return the conjunctions of which a predicate is the disjunction."""
+    """Expand a predicate into a disjunction of conjunctions."""
     name = str(predicate.attribute)
     if predicate.kind is PredicateKind.SET:
         return [

@@ -49,7 +49,7 @@ class Dimensions:
     Parameters
     ----------
     absent : float
-        What stands for "no value".
+        The sentinel for an absent value.
     """
 
     def __init__(self, absent: float) -> None:
@@ -60,17 +60,17 @@ class Dimensions:
 
     @property
     def count(self) -> int:
-        """Number of dimensions; one, which no event has, where there would be none."""
+        """The number of dimensions, at least 1."""
         return max(1, len(self._dimension))
 
     def of(self, name: str, kind: ValueKind) -> int:
-        """Return the dimension of an attribute's values of one kind, a new one at need."""
+        """Return the dimension of an attribute and value kind, creating it if needed."""
         return self._dimension.setdefault((name, kind), len(self._dimension))
 
     def of_compared(self, name: str) -> int:
-        """Return the dimension of an attribute's numbers, which are compared with those of another attribute.
+        """Return the numeric dimension of an attribute that is compared with another attribute.
 
-        Texts and booleans could be compared too; so an event that has one there is odd.
+        An event with a string or boolean there needs the fallback.
         """
         self._compared.add(name)
         return self.of(name, ValueKind.NUMBER)
@@ -96,14 +96,14 @@ class Dimensions:
         return Rows(values, needs_fallback)
 
     def _fill(self, name: str, entries: AttributeEntries, values: F8) -> npt.NDArray[np.bool_]:
-        """Write the values of one attribute; return which events are odd."""
+        """Write the values of one attribute; return which events need the fallback."""
         numbers, texts, booleans = entries
         count = np.zeros(len(values), np.int64)
         needs_fallback = np.zeros(len(values), np.bool_)
         if numbers is not None:
             is_far = np.abs(numbers.part) >= 1.0
             value = np.where(is_far, numbers.part, numbers.whole + numbers.part)
-            # A whole number that is no double; a fraction is whole + part without rounding, since it was one.
+            # Only integers can be inexact: a fraction came from a double, so whole + part is exact.
             is_rounded = (numbers.part == 0.0) & ~_is_double(numbers.whole)
             needs_fallback[numbers.event[is_rounded | (value == self._absent)]] = True
             self._write((name, ValueKind.NUMBER), numbers.event, value, values)
@@ -130,7 +130,7 @@ class Dimensions:
 
 
 def _is_double(whole: I8) -> npt.NDArray[np.bool_]:
-    """Return which integers a double equals."""
+    """Return which integers are exactly representable as doubles."""
     rounded = whole.astype(np.float64)
     is_inside = rounded < 2.0**63  # 2**63 itself is no int64
     found: npt.NDArray[np.bool_] = np.where(is_inside, rounded, 0.0).astype(np.int64) == whole
@@ -145,7 +145,7 @@ def is_point(predicate: Predicate) -> bool:
 def unsupported_reason(
     expression: Expression, schema: Schema, why_not: Mapping[PredicateKind, str], parts_max: int
 ) -> str | None:
-    """Return why a subscription is no disjunction of conjunctions of predicates on dimensions; None: it is.
+    """Return why a subscription cannot be expressed over dimensions, or None if it can.
 
     Parameters
     ----------
@@ -172,11 +172,11 @@ def unsupported_reason(
         math.prod(alternatives(form.predicates[literal >> 1]) for literal in clause)
         for clause in form.clauses
     )
-    return f"it would be {count} conjunctions, the most are {parts_max}" if count > parts_max else None
+    return f"it expands to {count} conjunctions; the limit is {parts_max}" if count > parts_max else None
 
 
 def alternatives(predicate: Predicate) -> int:
-    """Return of how many predicates on dimensions a predicate is the disjunction."""
+    """Return the number of alternatives that a predicate expands to."""
     return len(predicate.constants) if predicate.kind is PredicateKind.SET else 1
 
 
@@ -186,7 +186,7 @@ def _reason_against_constants(predicate: Predicate) -> str | None:
         constants = [value for value in (predicate.lo, predicate.hi) if value is not None]
         is_listed = predicate.value_kind is not ValueKind.NUMBER
         if is_listed and (predicate.lo is None or not is_point(predicate)):
-            return "texts are listed without an order"
+            return "strings are encoded without an order"
     for value in constants:
         if type(value) is int and int(float(value)) != value:
             return f"no double equals {value}"

@@ -31,7 +31,7 @@ from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 __all__ = ["MATCHERS", "MatcherEngine", "make_matcher"]  # see `system.entry_points.engine_plugin`
 
 BUILD_ROWS_MIN = 1_000
-"""New rows, at least as many as are held, for which the matcher is built anew: some insert slowly."""
+"""Rebuild instead of inserting when at least this many new rows double the matcher's size."""
 
 SAMPLE = (
     "a BETWEEN 0 AND 2",
@@ -126,7 +126,7 @@ class MatcherEngine(MatchEngine):
         matcher.build([])
 
     def _follow(self, row_stop: int, shard: tuple[int, int], version: int) -> None:
-        """Hold what a batch may see: this shard's rows below `row_stop` that are live at `version`."""
+        """Synchronise the matcher with this shard's rows below `row_stop` that are live at `version`."""
         if shard != self._shard or version < self._version:  # a task of a dead worker may be an older one
             self._matcher.build([])
             self._held, self._stop, self._shard = np.zeros(0, np.int64), 0, shard

@@ -18,7 +18,7 @@ from pubsub_cluster.language.raw_batch import RawBatch
 from pubsub_cluster.language.schema import Schema
 
 Catalogue: TypeAlias = Sequence[tuple[int, Expression]]
-"""Handles, from 0 on and each once, and expressions."""
+"""Unique non-negative handles with their expressions."""
 
 
 class Matches(NamedTuple):
@@ -44,15 +44,15 @@ class Matcher(Protocol):
     """A mutable set of subscriptions that can be matched against event batches."""
 
     def supports(self, expression: Expression) -> str | None:
-        """Return why a subscription is outside the matcher's language; None: it is not."""
+        """Return why the matcher does not support a subscription, or None if it does."""
 
     def build(self, catalogue: Catalogue) -> None:
-        """Take subscriptions in place of all that were there.
+        """Replace all subscriptions.
 
         Raises
         ------
         CallerError
-            One is not supported, or a handle is there twice; nothing has changed then.
+            A subscription is unsupported or a handle is duplicated. The matcher is unchanged.
         """
 
     def insert(self, handle: int, expression: Expression) -> None:
@@ -102,19 +102,21 @@ def refuse_expression(name: str, handle: int, reason: str) -> NoReturn:
     raise CallerError(
         f"{name} cannot hold subscription {handle}",
         seen=reason,
-        remedy="Ask `supports` first, and give such subscriptions to another matcher.",
+        remedy="Check with `supports` first, and use another matcher for such subscriptions.",
     )
 
 
 def refuse_handle(handle: int, is_there: bool) -> NoReturn:
-    """Raise for a handle that is there already, or is not there."""
+    """Raise for a duplicate or unknown handle."""
     if is_there:
-        raise CallerError("a handle is taken", seen=handle, remedy="Delete it first, or choose another one.")
+        raise CallerError(
+            "this handle is already taken", seen=handle, remedy="Delete it first, or choose another one."
+        )
     raise CallerError("there is no subscription with this handle", seen=handle)
 
 
 def by_event(event: I8, handle: I8, event_count: int) -> Matches:
-    """Return pairs in any order, with repeats, as matches.
+    """Sort and deduplicate (event, handle) pairs into `Matches`.
 
     Parameters
     ----------

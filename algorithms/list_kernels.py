@@ -19,7 +19,7 @@ CLASSES = 31
 
 @leaf
 def piece(lists: Any, size_class: Any) -> Any:
-    """Return a piece with room for 2**size_class numbers; 0 if the pool is full."""
+    """Allocate a block of 2**size_class entries; return 0 if the pool is full."""
     _, pool, state = lists
     free = state[1 + size_class]
     if free:
@@ -35,7 +35,7 @@ def piece(lists: Any, size_class: Any) -> Any:
 
 @leaf
 def release(lists: Any, start: Any) -> None:
-    """Keep a piece for others."""
+    """Return a block to its free list."""
     _, pool, state = lists
     size_class = 0
     while pool[start - 1] >> (size_class + 1):
@@ -69,10 +69,7 @@ def push(lists: Any, which: Any, number: Any) -> Any:
 
 @leaf
 def remove(lists: Any, which: Any, number: Any) -> Any:
-    """Take a number that is there once out of a list; the last takes its place.
-
-    Returns how many numbers were compared.
-    """
+    """Swap-remove a number that occurs once in a list; return the number of comparisons."""
     heads, pool, _ = lists
     start, size = heads[which, 0], heads[which, 1]
     for at in range(size):
@@ -118,7 +115,7 @@ def lay_out(heads: Any, pool: Any, write: Any) -> Any:
 
 @kernel
 def push_all(lists: Any, which: Any, numbers: Any, begin: Any) -> Any:
-    """Push number i to list ``which[i]``, for i from `begin` on; return how far the pool reached."""
+    """Append number i to list ``which[i]`` from `begin` on; return where it stopped."""
     for at in range(begin, which.shape[0]):
         if not push(lists, which[at], numbers[at]):
             return at
@@ -127,7 +124,7 @@ def push_all(lists: Any, which: Any, numbers: Any, begin: Any) -> Any:
 
 @kernel
 def remove_all(lists: Any, which: Any, numbers: Any) -> Any:
-    """Remove number i from list ``which[i]``; return the numbers that were compared."""
+    """Remove number i from list ``which[i]``; return the number of comparisons."""
     compared = 0
     for at in range(which.shape[0]):
         compared += remove(lists, which[at], numbers[at])

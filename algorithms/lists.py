@@ -24,25 +24,25 @@ class Lists:
 
     @property
     def arrays(self) -> tuple[Any, Any, Any]:
-        """As kernels take them."""
+        """The kernel arguments."""
         return self.heads, self.pool, self._state
 
     def build(self, which: Any, numbers: Any) -> None:
-        """Take number i into list ``which[i]``, for all i, in place of all that was there."""
+        """Replace the contents, putting number i in list ``which[i]``."""
         self.heads[:, 0], self.heads[:, 1] = 0, np.bincount(which, minlength=len(self.heads))
         self._state[:] = 0
         self.lay_out()
         push_all(self.arrays, which, numbers, 0)
 
     def push(self, which: Any, numbers: Any) -> None:
-        """Append number i to list ``which[i]``, for all i; there are lists as far as any of them."""
+        """Append number i to list ``which[i]``, adding lists as needed."""
         self.widen(int(which.max(initial=-1)) + 1)
         begin = 0
         while (begin := int(push_all(self.arrays, which, numbers, begin))) < len(which):
             self.grow()
 
     def remove(self, which: Any, numbers: Any) -> int:
-        """Take number i, which is there once, out of list ``which[i]``; return how many were compared."""
+        """Remove number i from list ``which[i]``; return the number of comparisons."""
         return int(remove_all(self.arrays, which, numbers))
 
     def of(self, which: int) -> Any:
@@ -57,20 +57,20 @@ class Lists:
         return self.pool[np.repeat(start - before, size) + np.arange(size.sum())]
 
     def lay_out(self) -> None:
-        """Give each list, empty yet, room for as many numbers as its head says."""
+        """Allocate each empty list with the capacity given in its head."""
         needed = int(lay_out(self.heads, self.pool, False))
         self.pool = np.empty(_checked(needed), np.int32)
         self._state[0] = lay_out(self.heads, self.pool, True)
 
     def grow(self) -> None:
-        """Make room; a kernel has found the pool full."""
+        """Enlarge the pool after a kernel found it full."""
         size = len(self.pool)
         wide = np.empty(min(POOL_MAX, _checked(size + POOL_LEAST) + size), np.int32)
         wide[:size] = self.pool
         self.pool = wide
 
     def widen(self, count: int) -> None:
-        """Have at least so many lists."""
+        """Ensure at least this many lists."""
         if count > len(self.heads):
             more = np.zeros((count - len(self.heads), 2), np.int32)
             self.heads = np.concatenate((self.heads, more))
@@ -84,9 +84,9 @@ class Lists:
 def _checked(words: int) -> int:
     if words > POOL_MAX:
         raise CallerError(
-            "lists are too long together",
+            "the total size of the lists exceeds the limit",
             seen=f"{words} numbers",
             limit=POOL_MAX,
-            remedy="Hold fewer subscriptions.",
+            remedy="Use fewer subscriptions.",
         )
     return words

@@ -44,7 +44,7 @@ class PredicateIndex:
 
     @property
     def arrays(self) -> tuple[I8, F8, I4, I8]:
-        """As kernels take them; new ones after an insertion."""
+        """The kernel arguments; invalidated by an insertion."""
         return self._slots, self._constants, self._ids, self._top
 
     @property
@@ -53,7 +53,7 @@ class PredicateIndex:
         return int(self._slots.nbytes) + 12 * int(self._slots[:, 1].sum())
 
     def build(self, catalogue: Conjunctions) -> I4:
-        """Take the predicates of a catalogue in place of all that were there.
+        """Replace the contents with a catalogue's predicates.
 
         Returns
         -------
@@ -113,7 +113,7 @@ class PredicateIndex:
         return number
 
     def _name(self, number: int, attribute: int, comparison: int, constant: float) -> None:
-        """Note whose number it is, a new one."""
+        """Record the predicate behind a new id."""
         if self._free:
             self._free.pop()
         else:
@@ -136,7 +136,7 @@ class PredicateIndex:
         return True
 
     def remove_all(self, numbers: I4) -> None:
-        """Drop references, as often as numbers are there."""
+        """Drop one reference per occurrence of an id."""
         np.subtract.at(self.references, numbers, 1)
         for number in np.unique(numbers[self.references[numbers] == 0]).tolist():
             self._forget(number)

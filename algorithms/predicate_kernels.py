@@ -90,7 +90,7 @@ def satisfied_by(index: Any, row: Any, found: Any, counters: Any) -> Any:
 
 @leaf
 def _ensure_capacity(index: Any, slot: Any) -> Any:
-    """Give a full slot twice the room; return False if the arena has none."""
+    """Double a full slot's capacity; return False if the arena is full."""
     slots, constants, ids, top = index
     begin, size = slots[slot, 0], slots[slot, 1]
     room = max(CAPACITY_MIN, 2 * size)
@@ -164,7 +164,7 @@ def known_until(index: Any, slot: Any, constant: Any, number: Any, begin: Any) -
 
 @kernel
 def forget(index: Any, slot: Any, constant: Any) -> Any:
-    """Take a predicate that is there out of its slot."""
+    """Remove an existing predicate from its slot."""
     slots, constants, ids, _ = index
     begin, size = slots[slot, 0], slots[slot, 1]
     at = begin

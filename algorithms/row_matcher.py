@@ -24,9 +24,9 @@ class RowMatcher(ABC):
     Parameters
     ----------
     name : str
-        For errors.
+        Used in error messages.
     absent : float
-        What stands for "no value" in rows.
+        The sentinel for an absent value in rows.
     schema : Schema
     """
 
@@ -46,7 +46,7 @@ class RowMatcher(ABC):
 
     @abstractmethod
     def _build(self, expressions: Mapping[int, Expression]) -> None:
-        """Take these in place of all that were there; the dimensions are new. It raises before it changes."""
+        """Replace the contents, with fresh dimensions. Raise before changing anything."""
 
     @abstractmethod
     def _insert(self, handle: int, expression: Expression) -> None:
@@ -54,7 +54,7 @@ class RowMatcher(ABC):
 
     @abstractmethod
     def _delete(self, handle: int) -> None:
-        """Remove a subscription that is there."""
+        """Remove an existing subscription."""
 
     @abstractmethod
     def _search(self, values: F8) -> tuple[I8, I8]:

@@ -41,7 +41,7 @@ def slot_of(table: Any, words: Any, begin: Any, size: Any) -> Any:
 
 @kernel
 def add_all(table: Any, words: Any, stops: Any, numbers: Any, begin: Any) -> Any:
-    """Find the keys from `begin` on, or add them; return how far the room reached.
+    """Find or add the keys from `begin` on; return where it stopped.
 
     Parameters
     ----------

@@ -28,7 +28,7 @@ class SequenceTable:
 
     @property
     def arrays(self) -> tuple[I4, I8, U8, I8]:
-        """As kernels take them; new ones after an addition."""
+        """The kernel arguments; invalidated by an insertion."""
         return self._slots, self._starts, self._words, self._count
 
     @property
@@ -50,7 +50,7 @@ class SequenceTable:
         return self._words[self._starts[number] : self._starts[number + 1]]
 
     def _grow(self, size: int) -> None:
-        """Have room for a key of so many words, and for twice as many keys."""
+        """Double the key capacity and reserve space for a key of this length."""
         count, used = self.count, int(self._starts[self.count])
         if 2 * (count + 1) > len(self._slots):
             self._slots = np.full(2 * len(self._slots), -1, np.int32)

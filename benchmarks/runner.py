@@ -102,7 +102,7 @@ def checked_sums(workload: Workload, rules: Rules, events: Events, run: Run) -> 
     total = int(checksums.match_counts(sums).sum())
     frozen = frozen_matches(workload, events.size)
     if frozen is not None and total != frozen:
-        raise WrongAnswer(f"{total} matches in all, the frozen number is {frozen}")
+        raise WrongAnswer(f"{total} matches in total, but the frozen count is {frozen}")
     return sums, checked
 
 
@@ -126,7 +126,7 @@ def run_workload(
     """
     entry = WORKLOADS[name]
     workload = entry.make(subscriptions=settings.subscriptions or entry.subscriptions, seed=settings.seed)
-    note(f"drawing {workload.subscriptions:,} subscriptions of {name}")
+    note(f"generating {workload.subscriptions:,} subscriptions of {name}")
     rules, events = workload.rules(), workload.events(settings.events or entry.events)
     sample = workload.events(SAMPLE_EVENTS, first=SAMPLE_FIRST)
     note("loading and building")

@@ -30,7 +30,7 @@ EXIT_INTERRUPTED = 130
 JSON_KEY = "pubsub_cluster.json"
 NO_OUTPUT = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF))
 SEEN_SIZE_MAX = 200
-LIMIT_SIZE_MAX = 1_000  # a list of all names that there are is what a person needs
+LIMIT_SIZE_MAX = 1_000  # long enough to list all valid names
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -114,7 +114,7 @@ def run() -> int:
     except click.ClickException as error:
         error.show()
         return error.exit_code
-    except OSError as error:  # of what is printed before there is a command: help, the version
+    except OSError as error:  # from printing the help or the version
         reported = reported_os_error(error)
         reported.show()
         return reported.exit_code

@@ -24,7 +24,7 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 
 STEP = 4
-"""Buckets between the stages of looking ahead."""
+"""Prefetch distance between stages, in buckets."""
 
 
 @leaf
@@ -40,7 +40,7 @@ def position(value: Any, slot: Any, line: Any, knots: Any) -> Any:
             else:
                 high = middle
         return low / count
-    # Halves, because the distance of two doubles may be none.
+    # Halved, because the difference of two doubles may overflow.
     inside = min(max(float(value), line[slot, 0]), line[slot, 1])
     return min((0.5 * inside - 0.5 * line[slot, 0]) * line[slot, 2], 1.0)
 
@@ -70,9 +70,9 @@ def cells_of_range(low: Any, high: Any, cells: Any) -> Any:
 
 @leaf
 def place_row(rows: Any, row: Any, index: Any, first: Any, last: Any) -> Any:
-    """Find the cells of a row on all indexed attributes; return how many buckets that are.
+    """Find a row's cells on all indexed attributes and return its number of buckets.
 
-    Where they are more than the most, the widest range counts as none, and so on.
+    While that exceeds the copy limit, the widest range is treated as unconstrained.
     """
     stops, attribute, lo, hi = rows
     slots, line, knots, _, cells, most = index
@@ -158,7 +158,7 @@ def add_rows(rows: Any, stop: Any, index: Any, cells: Any, lists: Any, progress:
     Returns
     -------
     bool
-        False: the pool is full; make room and go on.
+        False: the pool is full; grow it and call again.
     """
     first, last = cells
     for row in range(progress[0], stop):
@@ -174,7 +174,7 @@ def add_rows(rows: Any, stop: Any, index: Any, cells: Any, lists: Any, progress:
 
 @kernel
 def remove_rows(rows: Any, gone: Any, index: Any, cells: Any, lists: Any) -> Any:
-    """Take rows out of their buckets; return the numbers that were compared."""
+    """Remove rows from their buckets; return the number of comparisons."""
     first, last = cells
     compared = 0
     for at in range(gone.shape[0]):
@@ -248,7 +248,7 @@ def probe(at: Any, index: Any, heads: Any, work: Any) -> Any:
 
 @leaf
 def look_ahead(rows: Any, pool: Any, spans: Any, span: Any, used: Any) -> None:
-    """Ask early for the first row of the next buckets: its number, where its ranges are, then the ranges."""
+    """Prefetch the first row of upcoming buckets in three stages: id, offsets, ranges."""
     stops, attribute, lo, hi = rows
     if span + 3 * STEP < used:
         prefetch(pool, spans[span + 3 * STEP, 0])

@@ -27,7 +27,7 @@ TRIED_MAX = 32
 KNOTS = 256
 SAMPLE = 1 << 16
 COPIES_MAX = 256
-"""Of one subscription; beyond, its widest ranges count as none."""
+"""Limit per subscription; above it, the widest ranges are not indexed."""
 PIECES_MAX = 2.0
 """Mean pieces of an attribute's ranges; wider ones are not indexed, since each piece is stored."""
 BUCKETS_MAX = 1 << 28
@@ -73,7 +73,7 @@ class Plan(NamedTuple):
         return int(self.cells ** len(self.axes))
 
     def checked(self) -> Plan:
-        """Return it.
+        """Validate the plan and return it.
 
         Raises
         ------
@@ -82,7 +82,7 @@ class Plan(NamedTuple):
         """
         if not CELLS_LEAST <= self.cells <= CELLS_MAX:
             raise CallerError(
-                "so many cells do not filter"
+                "too few cells to filter anything"
                 if self.cells < CELLS_LEAST
                 else "an attribute has too many cells",
                 seen=self.cells,

@@ -46,7 +46,7 @@ class RangeCore(ABC):
         self._found = np.empty(FOUND_LEAST, np.int32)
 
     def build(self, ranges: Ranges) -> I8:
-        """Take conjunctions in place of all that were there.
+        """Replace the contents with these conjunctions.
 
         Returns
         -------
@@ -64,7 +64,7 @@ class RangeCore(ABC):
         return first
 
     def delete(self, rows: I8) -> None:
-        """Remove rows that are there."""
+        """Remove existing rows."""
         self._delete(rows)
         self.store.remove(rows)
 
@@ -89,7 +89,7 @@ class RangeCore(ABC):
 
     @property
     def is_stale(self) -> bool:
-        """Whether so many rows have come or gone that it is time to build anew."""
+        """Whether enough rows have changed to warrant a rebuild."""
         gone = self.store.rows - self.store.live_rows
         come = self.store.rows - self._built_rows
         return gone > SLACK_ROWS + self.store.rows // 2 or (
@@ -117,7 +117,7 @@ class RangeCore(ABC):
         """Take rows out of the index."""
 
     def _prepare(self, values: Any) -> Any:
-        """Return what a search wants to know of events beside their values."""
+        """Precompute per-event data for the search."""
         return None
 
     @abstractmethod

@@ -1,7 +1,7 @@
 """Kernels over conjunctions of ranges: test one row, scan all rows, reorder rows.
 
 `rows` is ``(int64[n + 1] stops, integer[p] attribute, T[p] lo, T[p] hi)``, the fields of `ranges.Ranges`;
-`values` is T[events, attributes]. Each kernel has its plain twin in `htree/reference.py`.
+`values` is T[events, attributes]. Reference versions are in `htree/reference.py`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 @leaf
 def satisfied(rows: Any, row: Any, values: Any, event: Any) -> Any:
-    """Say whether all ranges of a row hold an event's values; the first that does not ends it."""
+    """Return whether an event satisfies all ranges of a row, stopping at the first failure."""
     stops, attribute, lo, hi = rows
     for at in range(stops[row], stops[row + 1]):
         value = values[event, attribute[at]]

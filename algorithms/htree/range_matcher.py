@@ -22,7 +22,7 @@ class RangeMatcher(RowMatcher):
     Parameters
     ----------
     name : str
-        For errors.
+        Used in error messages.
     make_core : callable
     schema : Schema
     """
@@ -70,20 +70,20 @@ class RangeMatcher(RowMatcher):
         self._own(np.arange(len(owner)), owner[order])
 
     def _own(self, rows: I8, owner: I8) -> None:
-        """Note whose rows these are."""
+        """Record the owners of rows."""
         self._owner = grown(self._owner, self.core.store.rows)
         self._owner[rows] = owner
         for row, mine in zip(rows.tolist(), owner.tolist(), strict=True):
             self._rows.setdefault(mine, []).append(row)
 
     def _renew(self) -> None:
-        """Build the core anew when it is time."""
+        """Rebuild the core if it is stale."""
         if self.core.is_stale:
             rows, ranges = self.core.store.live()
             self._fill(ranges, self._owner[rows])
 
     def _columns(self, expressions: Mapping[int, Expression]) -> tuple[Ranges, I8]:
-        """Return the rows of subscriptions and whose they are."""
+        """Return the rows of subscriptions and their owners."""
         boxes: list[dict[int, tuple[float, float]]] = []
         owner: list[int] = []
         for handle, expression in expressions.items():

@@ -69,7 +69,7 @@ def equal_sized(attribute: Any, lo: Any, hi: Any) -> Ranges:
 
 
 def grown(array: Any, length: int) -> Any:
-    """Return an array with room for `length` entries, twice what there was or more; the new ones are 0."""
+    """Grow an array to at least `length` entries by doubling or more, padding with zeros."""
     if length <= len(array):
         return array
     wide = np.zeros((max(length, 2 * len(array)), *array.shape[1:]), array.dtype)
@@ -117,12 +117,12 @@ class Store:
         return first
 
     def remove(self, rows: I8) -> None:
-        """Mark rows that are there as gone."""
+        """Mark rows as deleted."""
         self.alive[rows] = 0
         self.live_rows -= len(rows)
 
     def live(self) -> tuple[I8, Ranges]:
-        """Return the rows that are there, and their ranges."""
+        """Return the live rows and their ranges."""
         rows = np.flatnonzero(self.alive[: self.rows])
         return rows, self._columns.taken(rows)
 

@@ -117,7 +117,7 @@ class TamaCore(RangeCore):
             self.lists.grow()
 
     def _widen(self, ranges: Ranges) -> None:
-        """Have lists for the attributes of these ranges; the domain of a new one is that of its ends."""
+        """Add lists for new attributes, taking their domains from these ranges."""
         known = len(self._line)
         count = 1 + int(ranges.attribute.max(initial=-1))
         if count <= known:

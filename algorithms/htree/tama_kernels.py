@@ -3,7 +3,7 @@
 Level v divides a domain into 2^v cells; cell i of it is node 2^v + i, so that node 1 is the whole domain and
 the cells of the last level are the nodes from LEAVES on. Node x of attribute a is list ``a * 2 * LEAVES +
 x``. `line` is float64[attributes, 3]: lowest and highest value, and LEAVES / (half their distance), or 0.
-Each kernel has its plain twin in `htree/reference.py`.
+Reference versions are in `htree/reference.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ GONE = 65_535
 
 @leaf
 def leaf_of(value: Any, line: Any, attribute: Any) -> Any:
-    """Return the cell of the last level in which a value lies; it never falls when the value grows."""
+    """Return the last-level cell of a value; monotonic in the value."""
     inside = min(max(float(value), line[attribute, 0]), line[attribute, 1])
     return min(int((0.5 * inside - 0.5 * line[attribute, 0]) * line[attribute, 2]), LEAVES - 1)
 
@@ -114,7 +114,7 @@ def add_rows(rows: Any, stop: Any, line: Any, work: Any, lists: Any, progress: A
     Returns
     -------
     bool
-        False: the pool is full; make room and go on.
+        False: the pool is full; grow it and call again.
     """
     stops, attribute, lo, hi = rows
     for row in range(progress[0], stop):
@@ -133,7 +133,7 @@ def add_rows(rows: Any, stop: Any, line: Any, work: Any, lists: Any, progress: A
 
 @kernel
 def remove_rows(rows: Any, gone: Any, line: Any, work: Any, lists: Any) -> Any:
-    """Take rows out of the lists of their pieces; return the numbers that were compared."""
+    """Remove rows from the lists of their pieces; return the number of comparisons."""
     stops, attribute, lo, hi = rows
     compared = 0
     for which in range(gone.shape[0]):

@@ -66,7 +66,7 @@ def partly_satisfied(clusters: Any, bits: Any, words: Any, partial: Any, counter
     bits : uint64[attributes]
         The event's values; `ABSENT_BITS` where it has none.
     words : uint64[attributes + 1]
-        To write on.
+        Scratch.
     partial : int32[conjunctions]
         (out)
     counters : int64[5]
@@ -110,7 +110,7 @@ def count_rest(arrays: Any, bound: Any, event: Any, bits: Any, work: Any, counte
     bits : uint64[attributes]
         Its bits.
     work : (uint64[attributes + 1], int32[predicates], int32[bound], int32[bound], int64[bound])
-        To write on; satisfied predicates; sums, 0 before and after; partly satisfied conjunctions; owners of
+        Scratch; satisfied predicates; sums, 0 before and after; partly satisfied conjunctions; owners of
         those that match (out).
     counters : int64[5]
 
@@ -170,7 +170,7 @@ def check_rest(arrays: Any, event: Any, bits: Any, work: Any, counters: Any) -> 
     owner) event : float64[attributes] bits : uint64[attributes]
         Its bits.
     work : (uint64[attributes + 1], int32[bound], int64[bound])
-        To write on; partly satisfied conjunctions; owners of those that match (out).
+        Scratch; partly satisfied conjunctions; owners of those that match (out).
     counters : int64[5]
 
     Returns

@@ -80,7 +80,7 @@ class EqualityClusters:
 
     @property
     def arrays(self) -> tuple[Any, Any, Any]:
-        """As kernels take them; new ones after an insertion."""
+        """The kernel arguments; invalidated by an insertion."""
         return self.schemas.arrays, self.keys.arrays, self.members.arrays
 
     @property
@@ -89,7 +89,7 @@ class EqualityClusters:
         return self.schemas.bytes + self.keys.bytes + self.members.bytes
 
     def build(self, equalities: Conjunctions) -> None:
-        """Take conjunctions, numbered in order, in place of all; those without equalities are left out."""
+        """Replace the contents, numbering conjunctions in order and skipping those without equalities."""
         self.schemas, self.keys, self.members = SequenceTable(), SequenceTable(), Lists(0)
         self._key = np.full(len(equalities.owner), NO_KEY, np.int32)
         numbers = np.flatnonzero(np.diff(equalities.stops)).astype(np.int32)
@@ -129,6 +129,6 @@ class EqualityClusters:
 
 
 def bits_of(values: Any) -> I8:
-    """Return doubles as words, equal where the numbers are: there is one zero."""
+    """Return the bit patterns of doubles, with -0.0 normalised to 0.0."""
     found: I8 = np.ascontiguousarray(np.asarray(values, np.float64) + 0.0).view(np.int64)
     return found

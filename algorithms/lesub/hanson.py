@@ -129,7 +129,7 @@ class Hanson:
         is_always = np.diff(more.stops) == 0
         self._always = np.concatenate((self._always, begin + np.flatnonzero(is_always)))
         chosen = chosen[chosen >= 0]
-        # What can never hold is in no tree.
+        # Unsatisfiable conjunctions are not indexed.
         chosen = chosen[hulls.lo[chosen] <= hulls.hi[chosen]]
         trees = self._trees(hulls.attribute[chosen])
         self._ensure_capacity(end, len(chosen))
@@ -146,14 +146,14 @@ class Hanson:
         return self._keys, self._links, heads, self._marks, self._own, self._seen, self._sizes
 
     def _ensure_capacity(self, places: int, more: int) -> None:
-        """Have room for the numbers of intervals, and for twice as many keys as there are new ones."""
+        """Reserve space for the interval ids, and for two keys per new interval."""
         self._own = grown(self._own, places, -1)
         self._seen = grown(self._seen[0], places, -1), grown(self._seen[1], places, -1)
         size = int(self._sizes[0]) + 2 * more
         self._keys, self._links = grown(self._keys, size), grown(self._links, size)
 
     def _trees(self, attribute: np.ndarray) -> np.ndarray:
-        """Return the tree of each attribute, a new one at need."""
+        """Return the tree of each attribute, created if needed."""
         kinds, which = np.unique(attribute, return_inverse=True)
         for one in kinds.tolist():
             if one not in self._tree_of:

@@ -62,7 +62,7 @@ def _link(mark: Any, slot: Any, marks: Any, heads: Any) -> None:
 
 @leaf
 def _add(interval: Any, slot: Any, marks: Any, heads: Any, own: Any, sizes: Any) -> None:
-    """Mark an interval at a node; there is room."""
+    """Mark an interval at a node; the caller ensures capacity."""
     mark, first = sizes[2], own[interval]
     if mark >= 0:
         sizes[2] = marks[mark, OWN_NEXT]
@@ -128,7 +128,7 @@ def _measure(node: Any, links: Any) -> None:
 
 @leaf
 def _lean(node: Any, links: Any) -> Any:
-    """Return by how many levels the side below is deeper."""
+    """Return the balance factor: left height minus right height."""
     return _height(links[node, BELOW], links) - _height(links[node, ABOVE], links)
 
 

@@ -152,7 +152,7 @@ class Neon:
             self._operations[-1][number] = row[start]
 
     def _number(self, operation: Operation) -> int:
-        """Return the number of an operation, a new one at need."""
+        """Return the number of an operation, created if needed."""
         if operation in self._numbers:
             return self._numbers[operation]
         number = self._numbers[operation] = len(self._numbers)

@@ -15,7 +15,7 @@ from pubsub_cluster.language.arrays import I8
 
 Array = TypeVar("Array", bound="np.ndarray[Any, Any]")
 WASTE_LEAST = 64
-"""Deleted conjunctions that nobody minds."""
+"""The number of deleted conjunctions that is always tolerated."""
 NOTHING = Conjunctions(
     np.zeros(0, np.int64), np.zeros(1, np.int64), np.zeros(0, np.int32), np.zeros(0, np.int8), np.zeros(0)
 )
@@ -89,7 +89,7 @@ class Store:
 
     @property
     def is_wasteful(self) -> bool:
-        """Whether more is deleted than is live."""
+        """Whether deleted entries outnumber live ones."""
         return self._deleted > max(WASTE_LEAST, self.count - self._deleted)
 
     def live(self) -> Conjunctions:
@@ -112,12 +112,12 @@ class Store:
 
     @property
     def bytes(self) -> int:
-        """Bytes of owners and marks, by what is there."""
+        """Bytes in use for owners and deletion marks."""
         return self.count * (self.owner.itemsize + self.is_live.itemsize)
 
     @property
     def predicate_bytes(self) -> int:
-        """Bytes of predicates, by what is there; for matchers that read them."""
+        """Bytes in use for predicates, for matchers that read them."""
         each = sum(int(column.itemsize) for column in self._predicates)
         return self.predicate_count * each + (self.count + 1) * self.stops.itemsize
 

@@ -74,7 +74,7 @@ def _edge(test: Any, bits: Any, edges: Any) -> Any:
 
 @kernel
 def rehash(old: Any, new: Any) -> None:
-    """Take the edges of a hash table over to an empty one; see `thread` for what they are."""
+    """Copy the edges into an empty hash table; see `thread` for the format."""
     for at in range(old[0].shape[0]):
         if old[0][at] >= 0:
             to = _edge(old[0][at], old[1][at], new)

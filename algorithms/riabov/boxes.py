@@ -24,23 +24,23 @@ from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKi
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 BOXES_MAX = 256
-"""Of one subscription."""
+"""Limit per subscription."""
 NO_VALUE = -math.inf
 LEAST = -sys.float_info.max
-"""Where ranges of numbers begin at the earliest."""
+"""The lowest bound of any numeric range."""
 
 Side: TypeAlias = tuple[int, float, float]
 """(dimension, low end, high end), both closed."""
 _WHY_KIND = {
-    PredicateKind.EXISTS: "whether an attribute exists is no range",
-    PredicateKind.EXCEPT: "what differs from constants is no range",
-    PredicateKind.TEXT: "a pattern on texts is no range",
-    PredicateKind.COMPARE: "a comparison of two attributes is no range",
+    PredicateKind.EXISTS: "an existence test is not a range",
+    PredicateKind.EXCEPT: "a not-equal test is not a range",
+    PredicateKind.TEXT: "a string pattern is not a range",
+    PredicateKind.COMPARE: "a comparison of two attributes is not a range",
 }
 
 
 def unsupported_reason(expression: Expression, schema: Schema = EMPTY_SCHEMA) -> str | None:
-    """Return why a subscription is no set of boxes; None where it is."""
+    """Return why a subscription cannot be converted to boxes, or None if it can."""
     return dimensions.unsupported_reason(expression, schema, _WHY_KIND, BOXES_MAX)
 
 

@@ -167,7 +167,7 @@ class _Member:
         return len(places)
 
     def live(self) -> tuple[F8, F8, I8]:
-        """Return the boxes that are there."""
+        """Return the live boxes."""
         tree = self.searcher.tree
         return tree.box_lo[:, self.is_there], tree.box_hi[:, self.is_there], self.handle[self.is_there]
 
@@ -188,7 +188,7 @@ class Forest:
         self._dimensions = 0
 
     def build(self, lo: F8, hi: F8, handle: I8) -> None:
-        """Take boxes, float64[dimensions, boxes], in place of all that were there."""
+        """Replace the contents with these boxes, float64[dimensions, boxes]."""
         self._dimensions = len(lo)
         self._members = [_Member(self._pack(lo, hi), handle)] if len(handle) else []
         self._clear_buffer()
@@ -252,7 +252,7 @@ class Forest:
         self._buffer = (none, none, np.zeros(0, np.int64))
 
     def _widen(self, dimensions: int) -> None:
-        """Give all boxes the dimensions that are new, without ends there."""
+        """Extend all boxes with new, unbounded dimensions."""
         if dimensions == self._dimensions:
             return
         more = dimensions - self._dimensions

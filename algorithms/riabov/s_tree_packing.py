@@ -98,7 +98,7 @@ def divided_sizes(below: F8, above: F8, places: I8) -> tuple[F8, F8]:
 
 
 def binarise(lo: F8, hi: F8, branch: int = BRANCH, skew: float = SKEW) -> BinaryTree:
-    """Divide boxes in two, again and again (RIABOV section 3.1).
+    """Split boxes recursively into a binary tree (RIABOV section 3.1).
 
     Parameters
     ----------
@@ -211,7 +211,7 @@ def pack_nodes(
     """
     if branch < 2 or not 0.0 < skew <= 0.5:
         raise CallerError(
-            "an S-tree cannot be packed so", seen=f"M = {branch}, p = {skew}", limit="M >= 2 and 0 < p <= 1/2"
+            "invalid S-tree parameters", seen=f"M = {branch}, p = {skew}", limit="M >= 2 and 0 < p <= 1/2"
         )
     binary = binarise(lo, hi, branch, skew)
     children = compress(binary, branch, bottom_up)

@@ -20,7 +20,7 @@ class BoxMatcher(RowMatcher):
     Parameters
     ----------
     name : str
-        For errors.
+        Used in error messages.
     pack : callable
         Of type `packed_tree.Packer`.
     schema : Schema
@@ -54,7 +54,7 @@ class BoxMatcher(RowMatcher):
         return event, handle
 
     def _columns(self, expressions: Mapping[int, Expression]) -> tuple[F8, F8, I8]:
-        """Return the boxes of subscriptions and whose they are."""
+        """Return the boxes of subscriptions and their owners."""
         boxes, handles = [], []
         for handle, expression in expressions.items():
             found = boxes_of(expression, self._dimensions, self._schema)

@@ -55,7 +55,7 @@ def _holds(size: int) -> Any:
 
 
 def _loop(size: int) -> Any:
-    """Return a leaf that writes who of a cluster's entries [first, stop) match."""
+    """Return an inlined function that writes the matches among a cluster's entries [first, stop)."""
     holds = _holds(size)
 
     @leaf
@@ -75,7 +75,7 @@ _0, _1, _2, _3, _4, _5, _6, _7, _8, _9, _10 = (_loop(size) for size in range(SPE
 
 @leaf
 def generic(words: Any, flags: Any, bounds: Any, size: Any, found: Any, count: Any) -> Any:
-    """As the loops for one number of predicates, for any."""
+    """The unspecialised cluster loop, for any number of predicates."""
     start, stride, first, stop = bounds
     for entry in range(start + first, start + stop):
         at, end = entry, entry + size * stride
@@ -127,7 +127,7 @@ def _any_size(words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, fou
 
 @leaf
 def check(words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, found: Any, count: Any) -> Any:
-    """Write who of a cluster matches, from ``found[count]`` on; return the new count.
+    """Append a cluster's matches at ``found[count]``; return the new count.
 
     Parameters
     ----------
@@ -246,7 +246,7 @@ def test_predicates(index: Any, values: Any, first: Any, stops: Any, found: Any,
 def candidates_of(held: Any, predicates: Any, bounds: Any, work: Any, counters: Any) -> Any:
     """Set the bit vector and list the accesses that an event satisfies; return how many.
 
-    All tables are looked up side by side: their places in the hash are asked for first, then their accesses.
+    Table lookups are pipelined: all hash slots are prefetched first, then their accesses.
     """
     flags, equal, chosen, waiting = work
     count = 1
@@ -291,7 +291,7 @@ def list_candidates(held: Any, predicates: Any, work: Any, counters: Any) -> Any
 
 @kernel
 def match_events(held: Any, owner: Any, predicates: Any, stops: Any, work: Any, out: Any, how: Any) -> Any:
-    """Second phase, for some events; return the event that had no room any more, and how many matches.
+    """Run the second phase; return the first unprocessed event and the match count.
 
     Parameters
     ----------

@@ -30,7 +30,7 @@ ACCESSES, CLUSTERS, TABLES, KEYS = range(4)
 """How many there are, in `ClusterArrays.counts`; of tables: how many are looked up."""
 ENTRIES_LEAST = 2
 BETTER = 1.0 - 1e-9
-"""A cost must fall below this share of another to be called lower: products round."""
+"""A cost counts as lower only below this ratio, to allow for rounding."""
 
 
 class ClusterArrays(NamedTuple):
@@ -142,7 +142,7 @@ def leave(held: Any, subscription: Any) -> None:
 
 @leaf
 def nu_in(held: Any, table: Any) -> Any:
-    """Return nu of the access in a table of whose equalities are in `mine`; 2: it has none there."""
+    """Return nu of a table's access for the equalities in `mine`, or 2 if there is none."""
     nu = 1.0
     for at in range(1, held.tables[table, 0] + 1):
         predicate = held.mine[held.tables[table, at]]
@@ -170,7 +170,7 @@ def nu_of(held: Any, access: Any) -> Any:
 
 @leaf
 def cost_of(held: Any, subscription: Any, weight: Any) -> Any:
-    """Return nu * checking of a subscription where it lies."""
+    """Return nu * checking of a subscription in its current cluster."""
     row = held.cluster[subscription]
     return nu_of(held, held.clusters[row, ACCESS]) * (1.0 + weight * held.clusters[row, REST])
 
@@ -201,7 +201,7 @@ def choose(held: Any, subscription: Any, weight: Any) -> Any:
 
 @leaf
 def _access_for(held: Any, choice: Any) -> Any:
-    """Return the access that was chosen, a new one if it is not there; there is room."""
+    """Find or create the chosen access; the caller ensures capacity."""
     if choice == NONE:
         return 0
     if choice < 0:
@@ -229,7 +229,7 @@ def _access_for(held: Any, choice: Any) -> Any:
 
 @leaf
 def _cluster_for(held: Any, access: Any, rest: Any) -> Any:
-    """Return an access's cluster for so many predicates left, a new one if it is not there; there is room."""
+    """Find or create an access's cluster for `rest` residual predicates; the caller ensures capacity."""
     row = held.access[access, FIRST]
     while row >= 0:
         if held.clusters[row, REST] == rest:
@@ -247,7 +247,7 @@ def _cluster_for(held: Any, access: Any, rest: Any) -> Any:
 
 @leaf
 def _widen(held: Any, row: Any) -> Any:
-    """Give a full cluster about twice the room; return False if `words` has none."""
+    """Roughly double a full cluster's capacity; return False if `words` is full."""
     clusters, words = held.clusters, held.words
     lines, count = clusters[row, REST] + 1, clusters[row, COUNT]
     size_class = 0
@@ -270,7 +270,7 @@ def _widen(held: Any, row: Any) -> Any:
 
 @leaf
 def push(held: Any, subscription: Any, choice: Any) -> Any:
-    """Put a subscription, whose equalities are in `mine`, where it was chosen to be; False: no room."""
+    """Insert a subscription, with its equalities in `mine`, at `choice`; return False if full."""
     counts, clusters, words = held.counts, held.clusters, held.words
     full = counts[ACCESSES] + 1 > held.access.shape[0] or counts[CLUSTERS] + 1 > clusters.shape[0]
     if full or 2 * (counts[KEYS] + 1) > held.keys.shape[0]:
@@ -317,9 +317,9 @@ def take_out(held: Any, row: Any, place: Any) -> None:
 
 @kernel
 def place_all(held: Any, subscriptions: Any, begin: Any, weight: Any) -> Any:
-    """Put subscriptions, from `begin` on, into their best clusters; return how far the room reached.
+    """Put subscriptions from `begin` on into their best clusters; return where it stopped.
 
-    Those that lie somewhere are moved if another access is better, or if their table is gone.
+    One that is already placed moves if another access is better or its table was dropped.
     """
     for at in range(begin, subscriptions.shape[0]):
         subscription = subscriptions[at]
@@ -351,7 +351,7 @@ def remove_all(held: Any, subscriptions: Any) -> None:
 
 @kernel
 def rehash(held: Any, keys: Any) -> None:
-    """Take all accesses of several predicates into a larger hash, all free yet."""
+    """Rehash all multi-predicate accesses into a larger, empty table."""
     mask = keys.shape[0] - 1
     for old in range(held.keys.shape[0]):
         access = held.keys[old]

@@ -76,19 +76,19 @@ class Clusters:
         return [self._schema_of[one] for one in self.held.live[: self.held.counts[ck.TABLES]].tolist()]
 
     def build(self, catalogue: Conjunctions) -> I4:
-        """Take conjunctions into an empty store; return their numbers. They lie nowhere yet."""
+        """Load conjunctions into an empty store without placing them; return their ids."""
         self.store.build(catalogue)
         self._refer()
         return np.arange(self.store.bound, dtype=np.int32)
 
     def enter(self, more: Conjunctions) -> I4:
-        """Take more conjunctions into the store; return their numbers. They lie nowhere yet."""
+        """Add conjunctions to the store without placing them; return their ids."""
         numbers, _ = self.store.insert(more)
         self._refer()
         return numbers
 
     def put(self, numbers: I4) -> None:
-        """Put subscriptions where they are best off; they may lie somewhere."""
+        """Place or move subscriptions into their cheapest clusters."""
         begin = 0
         while (begin := int(ck.place_all(self.held, numbers, begin, self.weight))) < len(numbers):
             self._grow()
@@ -122,9 +122,11 @@ class Clusters:
         return np.flatnonzero(is_mine & (clusters[:, ck.COUNT] > 0)).astype(np.int32)
 
     def name_table(self, attributes: tuple[int, ...]) -> int:
-        """Return the number of a table of some attributes, ascending, which need not be looked up."""
+        """Return the id of the table on these sorted attributes, without activating it."""
         if not 0 < len(attributes) <= ck.WIDTH_MAX:
-            raise CallerError("a table has too few or many attributes", seen=attributes, limit=ck.WIDTH_MAX)
+            raise CallerError(
+                "a table has too few or too many attributes", seen=attributes, limit=ck.WIDTH_MAX
+            )
         if attributes in self._schema_of:
             return self._schema_of.index(attributes)
         table = len(self._schema_of)
@@ -141,14 +143,14 @@ class Clusters:
         return table
 
     def add_table(self, attributes: tuple[int, ...]) -> int:
-        """Have a table looked up from now on; return its number."""
+        """Activate a table and return its id."""
         table = self.name_table(attributes)
         self.held.live[self.held.counts[ck.TABLES]] = table
         self.held.counts[ck.TABLES] += 1
         return table
 
     def drop_table(self, attributes: tuple[int, ...]) -> I4:
-        """Have a table looked up no more; return the subscriptions that lie in it yet."""
+        """Deactivate a table and return the subscriptions still in it."""
         table = self.name_table(attributes)
         count = int(self.held.counts[ck.TABLES])
         live = self.held.live[:count]
@@ -181,7 +183,7 @@ class Clusters:
         return 8 * self.store.bound + self.store.parts.bytes
 
     def _refer(self) -> None:
-        """Refer to the store's arrays, which may be others now, and have room for what is new."""
+        """Rebind the store's arrays, which may have been reallocated, and grow ours to match."""
         store, held = self.store, self.held
         predicates = store.predicates
         attributes = len(predicates.arrays[0]) // COMPARISONS
@@ -205,7 +207,7 @@ class Clusters:
         )
 
     def _grow(self) -> None:
-        """Make room; a kernel has found that something is full."""
+        """Enlarge the arrays after a kernel ran out of space."""
         held = self.held
         accesses, clusters, _, keys = held.counts.tolist()
         if accesses + 1 > len(held.access):
@@ -229,6 +231,8 @@ def _wide(array: Any, size: int, filling: int) -> Any:
 def _doubled(array: Any) -> Any:
     if 2 * len(array) > np.iinfo(np.int32).max:
         raise CallerError(
-            "the clusters are too large together", seen=2 * len(array), limit=np.iinfo(np.int32).max
+            "the total size of the clusters exceeds the limit",
+            seen=2 * len(array),
+            limit=np.iinfo(np.int32).max,
         )
     return np.concatenate((array, np.zeros_like(array)))

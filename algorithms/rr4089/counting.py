@@ -55,7 +55,7 @@ class Counting(TwoPhase):
         self._refer(bool(np.isin(numbers, self._always).any()))
 
     def _refer(self, is_other: bool = True) -> None:
-        """Have room for hits; know those without predicates, which always match."""
+        """Resize the hit counters and list the empty conjunctions, which always match."""
         store = self._store
         if len(self._hits) < len(store.owner):
             self._hits = np.zeros(len(store.owner), np.uint8)

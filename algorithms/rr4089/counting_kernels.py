@@ -12,7 +12,7 @@ HITS = 1
 
 @kernel
 def count_hits(arrays: Any, predicates: Any, stops: Any, hits: Any, out: Any, how: Any) -> Any:
-    """Match events; return the event that had no room any more, and how many matches.
+    """Match events; return the first unprocessed event and the match count.
 
     Parameters
     ----------

@@ -120,7 +120,7 @@ class Dynamic(Clustered):
         self._repair()
 
     def _take_statistics(self) -> None:
-        """Forget what followed from other probabilities."""
+        """Discard state derived from outdated statistics."""
         held = self.clusters.held
         self._seen = self.clusters.statistics.epoch
         self._schemas.clear()
@@ -133,7 +133,7 @@ class Dynamic(Clustered):
         return found
 
     def _move(self, numbers: I4) -> I4:
-        """Put subscriptions where they are best off now; return the clusters that they left or entered."""
+        """Move subscriptions to their cheapest clusters; return the clusters affected."""
         held = self.clusters.held
         left = held.cluster[numbers].copy()
         self._schemas.weigh(self._in_candidates(numbers), -1)

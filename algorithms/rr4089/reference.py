@@ -25,7 +25,7 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
 
 
 def check_cluster(words: Any, flags: Any, cluster: tuple[int, int, int], rest: int) -> list[int]:
-    """Return who matches in a cluster; see `check_kernels.check_cluster`."""
+    """Return the matches in a cluster; see `check_kernels.check_cluster`."""
     start, stride, size = cluster
     lines = [words[start + line * stride :][:size] for line in range(rest + 1)]
     holds = np.ones(size, np.bool_)
@@ -74,7 +74,7 @@ def cost_of(held: Any, subscription: int, parts: Any, weight: float) -> float:
 
 
 def least_cost(held: Any, subscription: int, weight: float) -> float:
-    """Return the cost of a subscription where it is best off (section 3.2.1)."""
+    """Return a subscription's cost in its cheapest cluster (section 3.2.1)."""
     mine = equalities_of(held, subscription)
     by_attribute = {int(held.attribute[one]): one for one in mine}
     ways: list[tuple[int, ...]] = [(one,) for one in mine] or [()]
@@ -104,7 +104,7 @@ def weigh(held: Any, subscriptions: Any, weight: float) -> dict[tuple[int, ...],
 
 
 def places(held: Any) -> dict[int, tuple[tuple[int, ...], list[int]]]:
-    """Return of each subscription that lies somewhere its access, and the predicates left, in order."""
+    """Return each placed subscription's access and residual predicates, in order."""
     found: dict[int, tuple[tuple[int, ...], list[int]]] = {}
     for row in held.clusters[: held.counts[1]]:
         start, stride, size, rest = (int(row[column]) for column in (START, CAPACITY, COUNT, REST))

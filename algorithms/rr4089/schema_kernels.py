@@ -75,7 +75,7 @@ def _combinations_of(count: Any) -> Any:
 
 @kernel
 def weigh(held: Any, bit: Any, schemas: Any, subscriptions: Any, begin: Any, how: Any, scratch: Any) -> Any:
-    """Add subscriptions, from `begin` on, to their schemas; return how far the room reached.
+    """Add subscriptions from `begin` on to their schemas' sums; return where it stopped.
 
     Parameters
     ----------
@@ -124,7 +124,7 @@ def weigh(held: Any, bit: Any, schemas: Any, subscriptions: Any, begin: Any, how
 
 @kernel
 def spread(schemas: Any, wider: Any) -> None:
-    """Take all schemas into a larger hash, all free yet."""
+    """Rehash all schemas into a larger, empty table."""
     masks, sums, count = schemas
     for old in range(masks.shape[0]):
         if masks[old] != 0:
@@ -153,7 +153,7 @@ def movers_to(held: Any, table: Any, subscriptions: Any, weight: Any, found: Any
 
 @kernel
 def better_off(held: Any, subscriptions: Any, weight: Any, found: Any) -> Any:
-    """Write those of the subscriptions whose best access is not theirs; return how many."""
+    """Write the subscriptions that have a cheaper access available; return how many."""
     count = 0
     for at in range(subscriptions.shape[0]):
         subscription = subscriptions[at]

@@ -19,11 +19,11 @@ class Schemas:
         self.clear()
 
     def clear(self) -> None:
-        """Forget all."""
+        """Reset all sums."""
         self._arrays = np.zeros(CAPACITY_MIN, np.int64), np.zeros((CAPACITY_MIN, 3)), np.zeros(1, np.int64)
 
     def weigh(self, subscriptions: I4, sign: int) -> None:
-        """Add subscriptions as they lie, or take them away again before they move."""
+        """Add subscriptions at their current placement, or subtract them before they move."""
         books, scratch, begin = self._clusters, np.zeros(BITS, np.int32), 0
         how = (books.weight, sign)
         while begin < len(subscriptions):
@@ -35,18 +35,18 @@ class Schemas:
                 self._arrays = wider
 
     def sums(self) -> tuple[I8, F8]:
-        """Return the masks that somebody would move to, and their sums (`schema_kernels`: float64[k, 3])."""
+        """Return the masks with at least one mover, and their sums (float64[k, 3])."""
         at = np.flatnonzero(self._arrays[1][:, sk.MOVERS] > 0.5)
         return self._arrays[0][at], self._arrays[1][at]
 
     def movers_to(self, table: int, subscriptions: I4) -> I4:
-        """Return those that are better off in a table."""
+        """Return the subscriptions that would be cheaper in a table."""
         found = np.empty(len(subscriptions), np.int32)
         count = sk.movers_to(self._clusters.held, table, subscriptions, self._clusters.weight, found)
         return found[:count].copy()
 
     def better_off(self, subscriptions: I4) -> I4:
-        """Return those whose best access is not theirs."""
+        """Return the subscriptions that have a cheaper access available."""
         found = np.empty(len(subscriptions), np.int32)
         count = sk.better_off(self._clusters.held, subscriptions, self._clusters.weight, found)
         return found[:count].copy()

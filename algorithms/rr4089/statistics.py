@@ -15,7 +15,7 @@ from pubsub_cluster.algorithms.predicate_kernels import EQ
 from pubsub_cluster.language.arrays import F8
 
 STALE_SHARE = 8
-"""They are found out again when the number of predicates has changed by one in so many."""
+"""Estimates are recomputed when the predicate count changes by one part in this many."""
 
 
 class Statistics:
@@ -35,7 +35,7 @@ class Statistics:
         self.sample: F8 | None = None
 
     def observe(self, predicates: PredicateIndex, values: F8) -> None:
-        """Have a sample of events, float64[events, attributes]."""
+        """Set the event sample, float64[events, attributes]."""
         self.sample = values
         self._find_out(predicates)
 

@@ -61,7 +61,7 @@ class TwoPhase(ABC):
 
     @abstractmethod
     def _second(self, stops: I8, begin: int, end: int) -> tuple[int, int]:
-        """Do the second phase for some events; return the one that had no room, and how many matches."""
+        """Run the second phase; return the first unprocessed event and the match count."""
 
     @property
     @abstractmethod
@@ -96,7 +96,7 @@ class TwoPhase(ABC):
         return np.concatenate(rows), np.concatenate(owners)
 
     def _first(self, values: F8, event: int, stops: I8) -> int:
-        """Do the first phase for events from one on; return the one that had no room."""
+        """Run the first phase until the buffer fills; return the first unprocessed event."""
         predicates = self.store.predicates
         if len(self._satisfied) < predicates.count:
             self._satisfied = np.zeros(predicates.count, np.int32)
@@ -162,19 +162,19 @@ class Clustered(TwoPhase):
         self._changed(np.zeros(0, np.int32), self.clusters.remove(numbers))
 
     def observe(self, values: F8) -> None:
-        """Have statistics from a sample of events, float64[events, attributes]."""
+        """Update the statistics from an event sample, float64[events, attributes]."""
         self.clusters.observe(values)
         self._changed(np.zeros(0, np.int32), np.zeros(0, np.int32))
 
     def _settle(self, numbers: I4) -> None:
-        """Put the subscriptions of a new catalogue."""
+        """Place the subscriptions of a new catalogue."""
         self.clusters.put(numbers)
 
     def _leaving(self, numbers: I4) -> None:
-        """Subscriptions are about to be removed."""
+        """Hook called before subscriptions are removed."""
 
     def _changed(self, numbers: I4, rows: I4) -> None:
-        """Subscriptions have come, clusters have lost some, or statistics are others."""
+        """Hook called after an insertion, a removal or a change of statistics."""
 
     def _second(self, stops: I8, begin: int, end: int) -> tuple[int, int]:
         clusters, held = self.clusters, self.clusters.held

@@ -11,7 +11,7 @@ from pubsub_cluster.language.arrays import I4, I8
 
 CAPACITY_MIN = 1 << 10
 SLACK = 4
-"""An arena that is full is made so many times as long as the rooms of its lists."""
+"""Size of a repacked arena relative to the total capacity of its lists."""
 
 
 class Arena:
@@ -33,22 +33,22 @@ class Arena:
 
     @property
     def arrays(self) -> tuple[Any, Any, Any]:
-        """As kernels take them."""
+        """The kernel arguments."""
         return self.slots, self.ids, self.top
 
     @property
     def bytes(self) -> int:
-        """Bytes of the slots and of the lists with their rooms."""
+        """Bytes of the slots and of the lists, including spare capacity."""
         return int(self.slots.nbytes) + self.ids.itemsize * int(self.slots[:, 2].sum())
 
     def reserve(self, lists: int) -> None:
-        """Have slots for so many lists."""
+        """Ensure at least this many lists."""
         if lists > len(self.slots):
             more = max(lists - len(self.slots), len(self.slots))
             self.slots = np.append(self.slots, np.zeros((more, 3), np.int64), axis=0)
 
     def repack(self, wanted: int) -> None:
-        """Close the gaps, and have room for lists of `wanted` ids at the end."""
+        """Compact the arena and leave space for `wanted` more ids."""
         room = int(self.slots[:, 2].sum())
         packed = np.empty(max(CAPACITY_MIN, SLACK * room, room + wanted), np.int32)
         self.top[0] = repack(self.arrays, packed)

@@ -40,7 +40,7 @@ class Association(ABC):
 
     @abstractmethod
     def build(self, predicates: int, subscriptions: int) -> None:
-        """Become empty, with room for so many.
+        """Clear the table and allocate the given capacity.
 
         Raises
         ------
@@ -50,7 +50,7 @@ class Association(ABC):
 
     @abstractmethod
     def reserve(self, predicates: int, subscriptions: int) -> None:
-        """Have room for so many; raises as `build`."""
+        """Ensure the given capacity; raises like `build`."""
 
     @abstractmethod
     def put(self, numbers: I4, stops: I8, columns: I8) -> None:
@@ -121,7 +121,7 @@ class Matrix(Association):
         self.room = padded(subscriptions)
 
     def reserve(self, predicates: int, subscriptions: int) -> None:
-        """See `Association`; rooms are doubled, as far as the limit allows."""
+        """See `Association`; capacity doubles, up to the limit."""
         rows, room = len(self._matrix), self.room
         if predicates <= rows and subscriptions <= room:
             return

@@ -111,7 +111,7 @@ def _check(catalogue: Conjunctions) -> None:
 def _too_many(conjunctions: Conjunctions) -> str | None:
     most = int(np.diff(conjunctions.stops).max(initial=0))
     if most > PREDICATES_MAX:
-        return f"it has {most} predicates, and a byte counts {PREDICATES_MAX}"
+        return f"it has {most} predicates; the one-byte counter allows {PREDICATES_MAX}"
     return None
 
 

@@ -1,9 +1,9 @@
 """Kernels of ordered lists of predicates (`ordered_lists`).
 
-`lists` is ``(int32[attributes * 6] heads, int32[room] following)``: list ``6 * attribute + comparison``
+`lists` is ``(int32[attributes * 6] heads, int32[capacity] following)``: list ``6 * attribute + comparison``
 begins with the predicate of number ``heads[...]``, `following` has each one's successor; `EMPTY` ends a list.
-The constants, ascending along a list, are in `predicate_book.PredicateColumns`. Each kernel has its
-plain twin in `reference`.
+The constants, ascending along a list, are in `predicate_book.PredicateColumns`. See
+also `reference`.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ class OrderedLists(Predicates):
         return int(self._heads.nbytes) + self.bound * self.node_bytes
 
     def build(self, catalogue: Conjunctions) -> I4:
-        """See `Predicates`; by sorting, since adding one by one takes a square of steps.
+        """See `Predicates`. Sorts once, because repeated insertion would be quadratic.
 
         Numbers are in order of arrival, as adding one by one would give them.
         """

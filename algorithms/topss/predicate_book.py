@@ -28,13 +28,13 @@ class PredicateColumns(NamedTuple):
     ----------
     state : int64[2]
         The numbers given so far, and how many of them are free.
-    free : int32[room]
+    free : int32[capacity]
         A stack of free numbers.
-    references : int32[room]
+    references : int32[capacity]
         How many subscriptions have the predicate; 0: the number is free.
-    attribute : int32[room]
-    comparison : int8[room]
-    constant : float64[room]
+    attribute : int32[capacity]
+    comparison : int8[capacity]
+    constant : float64[capacity]
     """
 
     state: I8
@@ -46,7 +46,7 @@ class PredicateColumns(NamedTuple):
 
 
 def new_book(room: int = CAPACITY_MIN) -> PredicateColumns:
-    """Return one without predicates, with room for some."""
+    """Return empty predicate columns with the given capacity."""
     columns: list[Any] = [np.zeros(room, one) for one in COLUMNS]
     return PredicateColumns(np.zeros(2, np.int64), *columns)
 
@@ -59,7 +59,7 @@ class Predicates(ABC):
 
     @property
     def bound(self) -> int:
-        """No number has been given that is not below."""
+        """An exclusive upper bound of all allocated ids."""
         return int(self.book.state[0])
 
     @property
@@ -79,7 +79,7 @@ class Predicates(ABC):
 
     @abstractmethod
     def build(self, catalogue: Conjunctions) -> I4:
-        """Take the predicates of a catalogue in place of all that were there; return the number of each."""
+        """Replace the contents with a catalogue's predicates; return their ids."""
 
     @abstractmethod
     def add(self, more: Conjunctions) -> I4:
@@ -110,6 +110,6 @@ class Predicates(ABC):
         return found
 
     def _grow(self) -> None:
-        """Double the book."""
+        """Double the capacity of the predicate columns."""
         wider: list[Any] = [np.append(array, np.zeros_like(array)) for array in self.book[1:]]
         self.book = PredicateColumns(self.book.state, *wider)

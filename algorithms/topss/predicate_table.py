@@ -31,7 +31,7 @@ PAPER_SLICES, ALL_SLICES = 4, 6
 
 
 def unsupported_reason(conjunctions: Conjunctions) -> str | None:
-    """Return why constants have no cell; None: they have."""
+    """Return why these constants do not fit in a table, or None if they do."""
     constant = conjunctions.constant
     bad = constant[~((np.abs(constant) <= BOUND_MAX) & (np.floor(constant) == constant))]
     if len(bad):
@@ -107,7 +107,7 @@ class PredicateTable(Predicates):
         """Widen tables, and give them slices, as new predicates demand; then put all predicates back."""
         reason = unsupported_reason(more)
         if reason is not None:
-            raise CallerError("a predicate has no place in a table", seen=reason, limit=BOUND_MAX)
+            raise CallerError("a predicate does not fit in a lookup table", seen=reason, limit=BOUND_MAX)
         _, low, width, slices = self._directory.T
         count = max(len(low), int(more.attribute.max(initial=-1)) + 1)
         wanted = np.zeros((3, count), np.int64)  # least, greatest constant, slices

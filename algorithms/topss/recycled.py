@@ -39,7 +39,7 @@ class SubscriptionIds:
         return max(self.bound, self.count + count)
 
     def build(self, owner: I8) -> None:
-        """Give each conjunction its place as its number, in place of all that were there."""
+        """Replace the contents, numbering the conjunctions by position."""
         self.bound, self.owner, self._free = len(owner), owner.copy(), []
         self._of = None  # made when it is needed first: catalogues of millions often never change
 

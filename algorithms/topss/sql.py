@@ -124,7 +124,7 @@ class Sql(ABC):
 
     @abstractmethod
     def _take_in(self) -> None:
-        """Do what is to be done with the new lines of `rows`."""
+        """Process the rows just added to `rows`."""
 
     @abstractmethod
     def _remove(self, sid: int) -> None:

@@ -28,7 +28,7 @@ class Database(Protocol):
         """Carry out a statement."""
 
     def index(self, table: str, column: str) -> None:
-        """Make the rows of a table that have a value quick to find, if scanning them is not."""
+        """Index a column, if this database benefits from it."""
 
     def load(self, table: str, columns: Mapping[str, Any]) -> None:
         """Append rows to a table, given in columns."""

@@ -216,7 +216,7 @@ def await_generation(control: Client, generation: int) -> None:
                 "the tuner did not publish a generation in time",
                 seen=control.status().get("tuner"),
                 limit=f"{GENERATION_WAIT_S_MAX:.0f} s",
-                remedy="Is the machine overloaded? `pubsub-cluster tune show` tells what the tuner does.",
+                remedy="Check the machine's load and `pubsub-cluster tune show`.",
             )
         if now >= ask_at and control.status().get("tuner", {}).get("building") is None:
             control.tune_now()

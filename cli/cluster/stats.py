@@ -66,7 +66,7 @@ def _table(items: list[dict[str, Any]]) -> str:
         shown = dict(item)
         for name in ("handle", "group"):
             if name in shown:
-                shown[name] = str(shown[name])  # a name, not an amount
+                shown[name] = str(shown[name])  # an id: no thousands separators
         if shown.get("last_match") is not None:
             shown["last_match"] = format_timestamp(shown["last_match"])
         rows.append(list(shown.values()))

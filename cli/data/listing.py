@@ -72,7 +72,7 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
     while some := list(islice(coming, DESCRIBED_EXPRESSIONS_MAX)):
         results = client.describe_many(some, expressions=True)
         for i, result in enumerate(results):
-            if isinstance(result, LimitError):  # no room beside the others; alone, each fits
+            if isinstance(result, LimitError):  # the reply was full; each fits on its own
                 results[i] = client.describe_many([some[i]], expressions=True)[0]
         yield list(zip(some, results, strict=True))
 

@@ -186,7 +186,7 @@ def _draw(options: DemoOptions, flights: Flights, screen: Screen) -> list[Alert]
 
 
 def _print_alerts(alerts: list[Alert], screen: Screen) -> None:
-    gc.freeze()  # a million small objects that live to the end need not be looked at again and again
+    gc.freeze()  # exclude a million long-lived objects from garbage collection
     owners = len({alert.owner for alert in alerts})
     screen.say(f"{len(alerts):,} alerts of {owners:,} owners, such as")
     for alert in alerts[:3]:

@@ -46,7 +46,7 @@ def expected_costs(rules: Sequence[Rule], sample: EventSample | None) -> list[fl
                 registry.stage_subscribe({"id": str(place), "expr": expression_to_json(rule.expression)})
             except PubSubError:
                 continue
-            registry.apply(1)  # one by one: the room for what is staged is a generous bound
+            registry.apply(1)  # one at a time, because staging reserves capacity pessimistically
             places.append(place)
             bar.advance(1)
         found: list[float | None] = [None] * len(rules)

@@ -225,7 +225,7 @@ def _subject(description: dict[str, Any]) -> Subject:
     title, level = metadata.pop("title", None), metadata.pop("level", None)
     window = description["valid_from"], description["valid_until"]
     details = {"owner": description["owner"], **_windows(*window)}
-    for name, value in metadata.items():  # what the cluster knows is not for metadata to say
+    for name, value in metadata.items():  # metadata must not override the real fields
         details[f"metadata {name}" if name in OWN_DETAILS else name] = value
     return Subject(
         description["id"],

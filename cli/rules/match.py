@@ -131,7 +131,7 @@ def match(
     every, book = book, book.valid_at(time.time_ns() // 1_000)
     invalid_count = len(every.rules) - len(book.rules)
     _print_refused(book)
-    if not book.rules:  # that nothing is found would be read as a clean log
+    if not book.rules:  # otherwise an empty result would look like a clean log
         note(
             f"Warning: there is no rule to match with: {len(book.refused):,} refused, "
             f"{len(book.not_applicable):,} for other logs, {invalid_count:,} not valid now. "

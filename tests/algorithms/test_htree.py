@@ -246,7 +246,7 @@ def test_lists(data: st.DataObject, count: int) -> None:
 def test_a_full_pool_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     lists = Lists(1)
     monkeypatch.setattr("pubsub_cluster.algorithms.lists.POOL_MAX", 1_500)
-    with pytest.raises(CallerError, match="too long"):
+    with pytest.raises(CallerError, match="lists exceeds the limit"):
         lists.grow()
 
 

@@ -318,15 +318,15 @@ def test_handles_are_kept_apart(name: str) -> None:
     ("expression", "reason"),
     [
         ({"not": {"attr": "a", "op": "=", "value": 1}}, "negated"),
-        ({"attr": "a", "op": "!=", "value": 1}, "differs"),
-        ({"attr": "a", "op": "exists"}, "exists"),
+        ({"attr": "a", "op": "!=", "value": 1}, "not-equal"),
+        ({"attr": "a", "op": "exists"}, "existence"),
         ({"attr": "a", "op": "prefix", "value": "x"}, "order"),
         ({"attr": "a", "op": "contains", "value": "x"}, "pattern"),
         ({"attr": "a", "op": "<", "value": "x"}, "order"),
         ({"attr": "a", "op": "<", "value": {"$int": str(2**53 + 1)}}, "no double"),
         (
             {"and": [{"attr": n, "op": "in", "value": list(range(20))} for n in ("a", "b")]},
-            f"400 conjunctions, the most are {BOXES_MAX}",
+            f"400 conjunctions; the limit is {BOXES_MAX}",
         ),
     ],
 )

@@ -205,7 +205,7 @@ def test_ties_have_the_least_perimeter() -> None:
 def test_what_cannot_be_packed_is_refused() -> None:
     lo, hi = random_boxes(1, 10, 2)
     for branch, skew in ((1, 0.3), (40, 0.0), (40, 0.6)):
-        with pytest.raises(CallerError, match="cannot be packed"):
+        with pytest.raises(CallerError, match="invalid S-tree parameters"):
             s_tree.pack(lo, hi, branch, skew)
 
 

@@ -241,7 +241,7 @@ def test_a_byte_counts_to_255(make_predicates: Any, make_association: Any, size:
     values[1, :size] = 0.0
     if size > PREDICATES_MAX:
         for take_in in (core.build, core.insert):
-            with pytest.raises(CallerError, match=f"{size} predicates, and a byte counts 255"):
+            with pytest.raises(CallerError, match=f"{size} predicates; the one-byte counter allows 255"):
                 take_in(conjunctions_of([(0, mine)]))
         assert core.match(values)[0].tolist() == []
     else:
@@ -253,7 +253,7 @@ def test_a_byte_counts_to_255(make_predicates: Any, make_association: Any, size:
 def test_the_limit_is_said_beforehand(name: str) -> None:
     matcher = make_matcher(name)
     expression = And(tuple(Atom(f"a{number}", Operator.EQ, 1) for number in range(256)))
-    assert "a byte counts 255" in str(matcher.supports(expression))
+    assert "counter allows 255" in str(matcher.supports(expression))
     with pytest.raises(CallerError, match="cannot hold"):
         matcher.insert(0, expression)
 
@@ -268,7 +268,7 @@ def test_tables_hold_integers_within_bounds(value: Any, is_held: bool) -> None:
     assert (make_matcher("bit-matrix").supports(expression) is None) is is_held
     assert make_matcher("bit-matrix-ordered").supports(expression) is None
     if not is_held:
-        with pytest.raises(CallerError, match="no place in a table"):
+        with pytest.raises(CallerError, match="does not fit in a lookup table"):
             PredicateTable().add(conjunctions_of([(0, ((0, EQ, value),))]))
 
 

@@ -25,7 +25,7 @@ EXPERIMENTS: dict[str, Experiment] = {
     "lesub-ratio": Experiment(ratios.run, CLAIMS, "the ratio of nonequality predicates, 0 included (LESUB)"),
     "lesub-insertion": Experiment(insertion.run, CLAIMS, "time of an insertion (LESUB)"),
     "lesub-workers": Experiment(
-        workers.run, CLAIMS, "clusters dealt to workers; event types (LESUB, outlook)"
+        workers.run, CLAIMS, "clusters partitioned across workers; event types (LESUB, outlook)"
     ),
     "lesub-schema": Experiment(
         schema.run, CLAIMS, "valid events, extensions of the schema, hierarchies (LESUB, event model)"

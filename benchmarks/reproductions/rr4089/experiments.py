@@ -21,6 +21,6 @@ EXPERIMENTS: dict[str, Experiment] = {
     "rr4089-3.1": Experiment(example.run, CLAIMS, "example 3.1, computed (RR-4089)"),
     "rr4089-kernels": Experiment(micro.run, CLAIMS, "loops and look-ups (RR-4089 sections 2.2.3, 3.1.1)"),
     "rr4089-analysis": Experiment(
-        analysis.run, CLAIMS, "what the algorithms promise, counted (RR-4089 sections 2.3, 3, 4, 6.1)"
+        analysis.run, CLAIMS, "operation counts of the algorithms (RR-4089 sections 2.3, 3, 4, 6.1)"
     ),
 }
