@@ -1,4 +1,8 @@
-"""The client: what a program needs to talk to a running cluster; of shared memory it reads the ring alone."""
+"""Blocking and asyncio clients for a running cluster.
+
+Start with `client`. The calls are in `operations.calls`, and `session` connects them to `transport`. Clients
+use ZeroMQ; the only shared memory they map is the broadcast ring.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""The asynchronous client: every call of `Client`, for asyncio.
+"""The asyncio client.
 
-The calls are the same code. Here the session's waits are waits for the event loop: the socket's descriptor
-wakes the loop, which takes in what has arrived, and goes on with whoever waited for it. There are no threads,
-and any number of tasks may use one client at a time.
+It shares its calls with `Client`. The event loop watches the socket's descriptor, reads incoming messages and
+wakes the waiting tasks. No threads are used, and many tasks may share one client.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 
 
 class AsyncSession(Session):
-    """A session whose waits leave the event loop to others."""
+    """A session that yields to the event loop instead of blocking."""
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto") -> None:
         super().__init__(endpoint, timeout_s, way)
@@ -41,11 +40,11 @@ class AsyncSession(Session):
         self._turn_is_due = False
 
     async def pause(self, pause_s: float) -> None:
-        """Let time pass."""
+        """Sleep for `pause_s` seconds."""
         await asyncio.sleep(pause_s)
 
     async def _pump(self, done: Callable[[], bool], deadline_s: float) -> None:
-        """Wait for `done` or the deadline; the event loop lets messages and time pass."""
+        """Wait for `done` or the deadline while the event loop handles messages and timers."""
         loop = self._attached()
         if done():
             return
@@ -63,12 +62,12 @@ class AsyncSession(Session):
                 timer.cancel()
 
     def _attached(self) -> asyncio.AbstractEventLoop:
-        """Return the event loop, which is told of the socket on first use.
+        """Return the event loop, registering the socket with it on first use.
 
         Raises
         ------
         CallerError
-            It is not the one of the first use.
+            The client was first used on a different loop.
         """
         loop = asyncio.get_running_loop()
         if self._loop is None:
@@ -82,7 +81,7 @@ class AsyncSession(Session):
         return loop
 
     def _take_turn(self) -> None:
-        """Take in what has arrived, do what is overdue, and let those go on who waited for it."""
+        """Read incoming messages, handle timeouts and wake the waiters that are done."""
         self._turn_is_due = False
         if self.closed:
             return
@@ -99,11 +98,11 @@ class AsyncSession(Session):
             if done():
                 _set(waiter)
         self._set_timer(self._wake_at_s())
-        if self._transport.readable:  # the descriptor does not tell of what was there before
+        if self._transport.readable:  # the descriptor is edge-triggered
             self._turn_soon()
 
     def _set_timer(self, at_s: float) -> None:
-        # One that goes off too early does no harm; setting it anew for each request would cost more.
+        # An early timer is harmless, and cheaper than resetting it for each request.
         if self._loop is None or at_s >= self._timer_at_s:
             return
         if self._timer is not None:
@@ -122,7 +121,7 @@ class AsyncSession(Session):
             loop.call_soon(self._take_turn)
 
     def _run_callbacks(self) -> None:
-        """Tell of finished requests; what is raised then is the event loop's to handle."""
+        """Run the callbacks of finished requests; exceptions go to the event loop's handler."""
         while self.connection.finished:
             request = self.connection.finished.popleft()
             callback, request.on_finish = request.on_finish, None
@@ -137,7 +136,7 @@ class AsyncSession(Session):
     def _do(self, instructions: Instructions) -> None:
         super()._do(instructions)
         if instructions is not NOTHING and instructions.send:
-            self._turn_soon()  # sending may swallow the descriptor's news
+            self._turn_soon()  # a send can consume the descriptor's edge
 
     def _reopen(self) -> None:
         self._detach()
@@ -166,7 +165,7 @@ class AsyncSession(Session):
 
 
 class AsyncClient(Calls):
-    """A connection to a running cluster, for asyncio; parameters and calls are those of `Client`.
+    """An asyncio connection to a running cluster, with the same calls as `Client`.
 
     Parameters
     ----------
@@ -183,8 +182,8 @@ class AsyncClient(Calls):
 
     Notes
     -----
-    Nothing is sent before the first call. It belongs to the event loop of that call; several tasks may use it
-    at a time. A call that is cancelled is forgotten here; the cluster may carry it out.
+    Nothing is sent before the first call, which binds the client to its event loop. Several tasks may use it
+    concurrently. The cluster may still execute a call that was cancelled.
     """
 
     _session: AsyncSession
@@ -224,7 +223,7 @@ class AsyncClient(Calls):
         valid_until: int | None = None,
         on_answer: Callable[[AsyncPending], None] | None = None,
     ) -> AsyncPending:
-        """Publish a batch without waiting for its answer, as `Client.publish_soon`; await the result for it.
+        """Like `Client.publish_soon`; await the returned object for the matches.
 
         `on_answer` is called by the event loop.
         """
@@ -280,10 +279,9 @@ class AsyncClient(Calls):
     ) -> AsyncListener:
         """Listen for the events that an owner's subscriptions match, as `Client.listen`.
 
-        Iterate over the result with ``async for``. With `on_notification`, a task does so, and calls the
-        function with each notification; where it returns something to be awaited, that is awaited. What it
-        raises ends the listening, and is raised by `AsyncListener.ended`; for a durable receiver that
-        notification comes again.
+        Iterate with ``async for``, or pass `on_notification`: a task then calls it for each notification and
+        awaits its result if that is awaitable. An exception in the callback stops the listener and is raised
+        by `AsyncListener.ended`; a durable receiver gets that notification again.
         """
         check_owner(owner)
         kind: Callable[..., AsyncListener] = AsyncListener
@@ -300,13 +298,13 @@ class AsyncClient(Calls):
         on_return: Callable[[], None] | None = None,
         on_notification: Callable[[Notification], object] | None = None,
     ) -> AsyncListener:
-        """Listen for events that match nobody, as `Client.listen_unmatched`."""
+        """Listen for events that match no subscription, like `Client.listen_unmatched`."""
         listener = await self._session.listen(AsyncListener, UNMATCHED, timeout_s, on_silence, on_return)
         return _calling(listener, on_notification)
 
 
 def _calling(listener: AsyncListener, function: Callable[[Notification], object] | None) -> AsyncListener:
-    """Have a function called with each notification, if there is one."""
+    """Start a task that passes each notification to `function`, if one is given."""
     if function is not None:
         listener.task = asyncio.create_task(_call_for_each(listener, function))
     return listener

@@ -1,8 +1,7 @@
 """Runs the client's coroutines as plain calls.
 
-All calls of the client are written once, as coroutines (`pubsub_cluster.client.operations.calls`). Those of a
-blocking session do their waiting within themselves and are never suspended, so that one step runs each to its
-end: there is no event loop, and nothing else that could run in between.
+The calls in `operations.calls` are written once, as coroutines. With a blocking session they never suspend,
+so a single step runs each to completion without an event loop.
 """
 
 from __future__ import annotations
@@ -14,13 +13,7 @@ T = TypeVar("T")
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Return what a coroutine returns that is never suspended.
-
-    Raises
-    ------
-    RuntimeError
-        It was suspended: it belongs to an event loop.
-    """
+    """Run a coroutine to completion; raise `RuntimeError` if it suspends."""
     try:
         coroutine.send(None)
     except StopIteration as end:
@@ -31,7 +24,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 def each(items: AsyncGenerator[T, None]) -> Iterator[T]:
-    """Yield what an asynchronous generator yields that is never suspended."""
+    """Iterate over an asynchronous generator that never suspends."""
     try:
         while True:
             try:

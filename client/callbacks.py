@@ -1,4 +1,4 @@
-"""Listeners that call a function, as far as there is something to call it with."""
+"""Dispatches queued notifications to `on_notification` callbacks."""
 
 from __future__ import annotations
 
@@ -8,13 +8,7 @@ from pubsub_cluster.client.listener import BaseListener
 
 
 class CallbackQueue:
-    """Who is to be told, in the order in which they heard.
-
-    Attributes
-    ----------
-    call_count : int
-        Notifications that a function was called with.
-    """
+    """Listeners with pending callbacks, in arrival order; `call_count` counts the calls made."""
 
     def __init__(self) -> None:
         self._waiting: deque[BaseListener] = deque()
@@ -22,18 +16,18 @@ class CallbackQueue:
         self.call_count = 0
 
     def __bool__(self) -> bool:
-        """Return whether somebody is to be told."""
+        """Return whether a callback is pending."""
         return bool(self._waiting)
 
     def note(self, listener: BaseListener) -> None:
-        """A listener has heard something, or may have."""
+        """Enqueue a listener if it has a callback and queued notifications."""
         if listener.on_notification is not None and not listener.has_news and listener.queued_count:
             listener.has_news = True
             self._waiting.append(listener)
 
     def tell(self) -> None:
-        """Call the functions; each may use the client, and what one raises is raised."""
-        if self._dispatching:  # it was told, and waits for something: what comes meanwhile is told after it
+        """Run pending callbacks. They may use the client, and their exceptions propagate."""
+        if self._dispatching:  # re-entered from a callback; the outer call drains the queue
             return
         self._dispatching = True
         try:
@@ -44,7 +38,7 @@ class CallbackQueue:
 
     def _dispatch_one(self, listener: BaseListener) -> None:
         queued_count = 0 if listener.closed else listener.queued_count
-        if queued_count <= 1:  # the last one: noted anew if more comes meanwhile
+        if queued_count <= 1:  # the last one; `note` requeues the listener if more arrive
             self._waiting.popleft()
             listener.has_news = False
             if not queued_count:

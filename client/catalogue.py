@@ -1,4 +1,4 @@
-"""Changes of the catalogue as a client makes them: cut into requests, pipelined, sent again under one id."""
+"""Splits subscription changes into pipelined, idempotent requests."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Listed(NamedTuple):
 
 
 class _Entry:
-    """An item on its way, and what became of it; None while nobody knows."""
+    """An item in flight and its result, which is None until the reply arrives."""
 
     __slots__ = ("item", "result")
 
@@ -74,10 +74,10 @@ class _Entry:
 
 
 class _Parts:
-    """Items cut into JSON lists that fit into a request each; an item that cannot be sent gets its error.
+    """Splits items into JSON lists that each fit one request.
 
-    Iterating takes the items and yields what goes into the next request, as entries and as JSON. An entry
-    is forgotten when its result has been taken, so that there may be more items than fit into memory.
+    Iteration yields the entries and JSON of the next request. An item that cannot be encoded gets its error
+    as result. Entries are dropped once their results are taken, so the input may be larger than memory.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class _Parts:
                 yield from self._one_by_one(entries)
 
     def take_results(self) -> list[dict[str, Any] | PubSubError]:
-        """Return the results of the next items, as far as they are known."""
+        """Remove and return the leading results that have arrived."""
         entries = self._entries
         results = []
         while entries and (result := entries[0].result) is not None:
@@ -145,12 +145,7 @@ def _joined(encoded: list[bytes]) -> bytes:
 
 
 class CatalogueCalls:
-    """What `Client` asks of the catalogue.
-
-    Parameters
-    ----------
-    session : Session
-    """
+    """The client's catalogue requests."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -167,7 +162,7 @@ class CatalogueCalls:
         return value
 
     async def batch_limits(self) -> tuple[int, int]:
-        """Return the most bytes and the most events of a batch."""
+        """Return the maximum bytes and events per batch."""
         hello = await self._session.hello()
         if hello is not self._batch_limits_of:
             self._batch_limits = (
@@ -178,7 +173,7 @@ class CatalogueCalls:
         return self._batch_limits
 
     def new_id(self, prefix: str) -> str:
-        """Return an id that nobody else makes."""
+        """Return an id that is unique across clients."""
         self._id_count += 1
         return f"{prefix}-{self._session.client_id}-{self._id_count}"
 
@@ -191,7 +186,7 @@ class CatalogueCalls:
     async def subscribe(
         self, items: Iterable[Mapping[str, Any]], retained: int
     ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
-        """Make subscriptions; yield what became of the next items as soon as that is known, in order."""
+        """Create subscriptions and yield lists of results in order, as they arrive."""
         more = {} if retained == RETAINED_DEFAULT else {"retained": retained}
         named = map(self.named, items)
         async with aclosing(self._change(Op.SUBSCRIBE, named, SUBSCRIBE_ITEM_FIELDS, more)) as found:
@@ -258,7 +253,7 @@ class CatalogueCalls:
         return results
 
     async def every(self) -> AsyncGenerator[Listed, None]:
-        """Yield every subscription that lives through it once, a page of them at a time."""
+        """Yield all subscriptions, fetching one page at a time."""
         cursor: dict[str, Any] = {}
         while True:
             page = (await self._session.ask(Op.LIST, cursor)).header
@@ -278,9 +273,9 @@ class CatalogueCalls:
         parts: Iterable[tuple[_Part, bytes]],
         more: Mapping[str, Any] = MappingProxyType({}),
     ) -> AsyncGenerator[tuple[_Part, Request], None]:
-        """Send JSON lists as requests; yield what they stand for with the answered request, in order.
+        """Send JSON lists as requests; yield each part with its finished request, in order.
 
-        A part is encoded while those before it are on their way.
+        A part is encoded while earlier ones are in flight.
         """
         sent: deque[_Part] = deque()
 
@@ -296,11 +291,11 @@ class CatalogueCalls:
     async def _settled(
         self, result: PubSubError, item: Mapping[str, Any], request: Request
     ) -> dict[str, Any] | PubSubError:
-        """Resolve the one ambiguity of sending again: a restart between a change and its acknowledgement."""
+        """Resolve a duplicate-id error that a resend after a coordinator restart may have caused."""
         if not (request.crossed_restart and isinstance(result, DuplicateIdError)):
             return result
         if str(item["id"]).startswith(f"s-{self._session.client_id}-"):
-            # Nobody else makes such an id: the first send was carried out. Update tells its handle.
+            # Only this client generates such ids, so the first send succeeded. An update returns the handle.
             echo = {"id": item["id"], "expr": item["expr"]}
             settled = [part async for part in self._change(Op.UPDATE, [echo], UPDATE_ITEM_FIELDS)]
             return settled[0][0]

@@ -1,9 +1,8 @@
-"""Changes of the catalogue on the wire: the items of a request, and what the cluster says of each.
+"""Encodes the items of subscription changes and decodes their results.
 
-An expression goes out as the user gave it where JSON can carry it: text as text, the JSON form as JSON.
-Only trees and Python expressions are converted here. JSON encoders turn NaN and infinities into ``null``;
-``null`` never stands in an expression, so an item whose bytes contain that word takes the slow path, which
-finds the reason; in metadata it may stand.
+Text and JSON expressions are sent unchanged; trees and Python conditions are converted. JSON encoders turn
+NaN and infinities into ``null``, which is valid only outside expressions, so an item whose encoding contains
+``null`` takes a slower path that checks it.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from pubsub_cluster.protocol.messages import Fields, Message, check_field_names
 
 
 class Keep(enum.Enum):
-    """Says that an update leaves a member of the validity window, or the metadata, as it is."""
+    """Sentinel for `Client.update`: leave a validity bound or the metadata unchanged."""
 
     KEEP = "keep"
 
@@ -49,11 +48,12 @@ class Retained:
     Attributes
     ----------
     count : int or None
-        How many there are; None where they could not be looked at (`error`).
+        Number of matching events; None if the search failed.
     events : sequence of dict
-        The newest of them, in the order of acceptance: ``publisher batch_id event_index accepted_at
-        valid_until event``, the last as its publisher gave it.
+        The newest of them in acceptance order, with the keys ``publisher batch_id event_index accepted_at
+        valid_until event``.
     error : PubSubError or None
+        Why the search failed.
     """
 
     count: int | None = 0
@@ -66,7 +66,7 @@ NOTHING_RETAINED = Retained()
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """What the cluster says of a subscription that it has made or replaced.
+    """The result of creating or updating a subscription.
 
     Attributes
     ----------
@@ -91,12 +91,12 @@ class Subscription:
 def expression_json(expression: Any) -> bytes:
     """Return an expression in any form (text, JSON form, tree, Python form) as bytes of JSON.
 
-    JSON that is encoded already is taken as it is (`orjson.Fragment`).
+    An `orjson.Fragment` passes through unchanged.
 
     Raises
     ------
     ExpressionError
-        It cannot be carried; what only the cluster can judge is left to it.
+        It cannot be encoded. Full validation is left to the cluster.
     """
     if isinstance(expression, orjson.Fragment):
         return orjson.dumps(expression)
@@ -156,10 +156,7 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
 
 
 def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_max: int) -> bytes | None:
-    """Return many items as one JSON list, if they are all of the usual kind; None: take them one by one.
-
-    What is returned is a list of what `encode_item` gives for each of them.
-    """
+    """Encode simple items as one JSON list; return None if they need `encode_item` one by one."""
     required, allowed = fields.required, fields.required | fields.optional
     for item in items:
         if type(item) is not dict or not required <= item.keys() <= allowed:
@@ -225,7 +222,7 @@ def _retained(told: dict[str, Any]) -> Retained:
 
 
 def with_restart_remedy(error: CallerError) -> CallerError:
-    """Return the error of a change that was sent again after a restart, saying so."""
+    """Add a remedy saying that the change was resent after a restart and may have been applied."""
     error.remedy = (
         "The cluster was restarted while this change was in flight, and the client resent it. It may have "
         "been applied before the restart."

@@ -1,6 +1,6 @@
-"""The blocking client: subscribe, publish, listen and look after a cluster, from one thread.
+"""The blocking client: subscribe, publish, listen and administer a cluster from one thread.
 
-Its calls are those of `pubsub_cluster.client.operations.calls`, which says what each does, run to their end.
+Most methods wrap the coroutines in `operations.calls`, where they are documented.
 """
 
 from __future__ import annotations
@@ -56,20 +56,21 @@ class Client:
     Parameters
     ----------
     data_dir : path, optional
-        The cluster's data directory; `pubsub_cluster.protocol.paths.default_data_dir` without it.
+        The cluster's data directory. Defaults to ``$PUBSUB_CLUSTER_DATA`` or
+        ``~/.local/state/pubsub-cluster``.
     endpoint : str, optional
-        A ZeroMQ endpoint instead.
+        A ZeroMQ endpoint to use instead.
     timeout_s : float
-        How long each call may take, repeats and pauses included.
+        Timeout for each call, including retries.
     publisher : str, optional
-        Name under which batches are published; unique to this client without it.
+        Publisher name for batches. Defaults to one unique to this client.
     notified_by : {"auto", "pubsub", "unicast"}
-        How listeners are told: by what is cheapest (shared memory on one host), by messages to groups, or
-        only by messages of their own.
+        How notifications arrive: by the cheapest transport (shared memory on the same host), by PUB/SUB
+        multicast, or by unicast only.
 
     Notes
     -----
-    Nothing is sent before the first call. Not for use by several threads at once.
+    Nothing is sent before the first call. Not thread-safe.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connection; listeners end, and what is still unanswered ends with an error."""
+        """Close the connection. Listeners stop and pending requests fail."""
         self._session.close()
 
     subscribe = _blocking(Calls.subscribe)
@@ -145,23 +146,23 @@ class Client:
         valid_until: int | None = None,
         on_answer: Callable[[Pending], None] | None = None,
     ) -> Pending:
-        """Publish a batch without waiting for its answer.
+        """Publish a batch without waiting for the reply.
 
-        The batch is on its way when this returns. Its answer is taken in by `receive`, by `Pending.result`,
-        or while any other call waits. With `PENDING_MAX` unanswered, this first waits for one of them.
+        The reply is read by `receive`, by `Pending.result`, or during any other blocking call. For
+        backpressure, this call blocks while `PENDING_MAX` requests are in flight.
 
         Parameters
         ----------
         batch, answer, ids, batch_id, at, valid_until
-            As for `publish`. An array must not change before its batch is answered.
+            As for `publish`. Do not modify an array until its reply has arrived.
         on_answer : callable, optional
-            Called once with the result of this call, answered or failed, from within the call that takes the
-            answer in (or from `close`); it may publish in its turn. What it raises, that call raises.
+            Called once with the `Pending`, on success or failure, from the call that reads the reply (or from
+            `close`). It may publish. Its exceptions propagate from that call.
 
         Raises
         ------
         LimitError, EventError, ReplyTimeoutError
-            It cannot be sent. What the cluster says of it is raised by `Pending.result`.
+            The batch cannot be sent. Errors from the cluster are raised by `Pending.result`.
         """
         return run(
             soon(
@@ -217,19 +218,29 @@ class Client:
     ) -> Listener:
         """Listen for the events that an owner's subscriptions match.
 
-        The cluster has registered the listener when this returns: no later batch is missed. Iterate over the
-        result; it ends after `timeout_s` without a notification (None: never). Close it to stop, or use it as
-        a context manager. A cluster that falls silent is an error, unless `on_silence` is there to be called,
-        once for each silence: then the listener waits until the cluster is back, and calls `on_return`.
+        The listener is registered when this returns, so it sees every later batch. Iterate over it, and close
+        it or use it as a context manager.
 
-        With `on_notification`, do not iterate: it is called with each notification, from within `receive` and
-        any other call that waits. What it raises, that call raises; it may use the client.
-
-        With `durable`, a name, the owner's notifications are kept from the first such call on, whether or not
-        anybody listens, until they are acknowledged (`docs/guides/delivery.md`): each comes at least once,
-        over disconnections and restarts. `DurableListener` acknowledges one when the next is asked for (or
-        when `on_notification` has returned), or else `by_hand`; `window` are sent unacknowledged. Of several
-        connections under one name the latest has them.
+        Parameters
+        ----------
+        owner : str
+        timeout_s : float, optional
+            End the iteration after this long without a notification. By default it waits forever.
+        on_silence, on_return : callable, optional
+            Called when the cluster stops responding and when it is back. Without `on_silence`, an
+            unresponsive cluster raises `ReplyTimeoutError`.
+        on_notification : callable, optional
+            Use instead of iterating. Called for each notification from `receive` or any other blocking call,
+            which propagates its exceptions. It may use the client.
+        durable : str, optional
+            Name of a durable receiver. From the first such call, the cluster stores the owner's notifications
+            until they are acknowledged and delivers them at least once, across disconnections and restarts.
+            The latest connection under a name receives them.
+        window : int
+            Maximum unacknowledged notifications of a durable receiver.
+        by_hand : bool
+            Acknowledge only through `DurableListener.acknowledge`. By default a notification is acknowledged
+            when the next is requested or `on_notification` returns.
         """
         check_owner(owner)
         kind: Callable[..., Listener] = Listener
@@ -248,10 +259,10 @@ class Client:
         on_return: Callable[[], None] | None = None,
         on_notification: Callable[[Notification], object] | None = None,
     ) -> Listener:
-        """Listen for events that match nobody, else as `listen`.
+        """Listen for events that match no subscription; otherwise like `listen`.
 
-        The cluster sends a few thousand a second at most; what is beyond that is counted
-        (`Notification.dropped`).
+        The cluster throttles these to a few thousand per second and counts the rest in
+        `Notification.dropped`.
         """
         return run(
             self._session.listen(Listener, UNMATCHED, timeout_s, on_silence, on_return, on_notification)

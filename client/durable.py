@@ -1,9 +1,8 @@
-"""A durable receiver's side of its agreement with the cluster: what was taken, and what is acknowledged.
+"""Durable listeners: acknowledgement and deduplication for at-least-once delivery.
 
-The cluster sends a window of notifications and goes on as they are acknowledged. An acknowledgement is
-cumulative: it says that everything up to a sequence has been dealt with. What was sent and not acknowledged
-is sent again on another connection, or in another life; what this process has had already is discarded here,
-and so is an event that was published again, which has the same (publisher, batch id, event index).
+The cluster sends a window of notifications and advances it on cumulative acknowledgements. Unacknowledged
+notifications are resent after a reconnect or restart. The client deduplicates these by sequence number, and
+republished events by (publisher, batch id, event index).
 """
 
 from __future__ import annotations
@@ -18,23 +17,23 @@ from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 
 KEYS_MAX = 65_536
-"""Notifications whose keys are remembered, to recognise those that are published again."""
+"""Number of recent notification keys kept for deduplication."""
 
 
 class AckTracker:
-    """What of a durable receiver's notifications has come, was dealt with, and is acknowledged; pure.
+    """Tracks which notifications are received, processed and acknowledged. Does no I/O.
 
     Parameters
     ----------
     window : int
-        Notifications that may be unacknowledged: half of them are acknowledged at once, or fewer at rest.
+        Maximum unacknowledged notifications. Acknowledgements go out every half window, or when idle.
 
     Attributes
     ----------
     number : int or None
-        The cluster's for the receiver.
+        The receiver's number, assigned by the cluster.
     repeated_count : int
-        Notifications that had come before, and were discarded.
+        Duplicates discarded.
     """
 
     def __init__(self, window: int) -> None:
@@ -43,13 +42,13 @@ class AckTracker:
         self.repeated_count = 0
         self._next = 1  # the sequence that comes next
         self._acknowledged = 0  # acknowledged to the cluster
-        self._open: deque[int] = deque()  # given out, and not dealt with
+        self._open: deque[int] = deque()  # delivered but not yet processed
         self._lost = 0
         self._keys: OrderedDict[tuple[str, str, int], None] = OrderedDict()
 
     def begin(self, number: int, sequence: int) -> None:
-        """The cluster begins to tell, and takes everything before a sequence for acknowledged."""
-        if number != self.number:  # made anew, or the first time
+        """Start or resume at `sequence`; the cluster regards everything before it as acknowledged."""
+        if number != self.number:  # a new or recreated receiver
             self.number = number
             self._next = sequence
             self._open.clear()
@@ -57,9 +56,9 @@ class AckTracker:
         self._acknowledged = sequence - 1
 
     def hear(self, notification: Notification) -> Notification | None:
-        """Take one that has arrived; return it, with what was lost before it, unless it came before.
+        """Return a notification with its `dropped` count set, or None for a duplicate.
 
-        What comes before `begin` was for a listener before this one, and comes again.
+        Notifications that arrive before `begin` belong to an earlier listener and will be resent.
         """
         if self.number is None:
             return None
@@ -81,7 +80,7 @@ class AckTracker:
         return notification._replace(dropped=lost) if lost else notification
 
     def mark_processed(self, sequence: int) -> None:
-        """Everything up to a sequence has been dealt with."""
+        """Mark everything up to `sequence` as processed."""
         while self._open and self._open[0] <= sequence:
             self._open.popleft()
 
@@ -95,17 +94,14 @@ class AckTracker:
 
 
 class BaseDurableListener(BaseListener):
-    """What is kept for a durable receiver, in order, and as far as nobody has taken it.
+    """State shared by the blocking and asyncio durable listeners.
 
     Parameters
     ----------
-    name : str
-    window : int
-        Notifications that the cluster sends unacknowledged.
-    by_hand : bool
-        Nothing is acknowledged but by `acknowledge`.
+    name, window, by_hand
+        See `Client.listen`.
     say : callable
-        ``say(number, sequence)`` acknowledges to the cluster.
+        ``say(number, sequence)`` sends an acknowledgement.
     *rest
         As for `BaseListener`.
     """
@@ -124,13 +120,13 @@ class BaseDurableListener(BaseListener):
 
     @property
     def listen_fields(self) -> dict[str, Any]:
-        """What the cluster is asked for."""
+        """Header fields of the ``listen`` request."""
         return {"owner": self.owner, "durable": self.durable, "window": self.window}
 
     def acknowledge(self, notification: Notification | None = None) -> None:
-        """Say that a notification, the last one without it, and all before it have been dealt with.
+        """Acknowledge a notification (by default the latest) and all earlier ones.
 
-        The cluster is told at the latest when nothing else has arrived and the next one is asked for.
+        Acknowledgements are batched, and sent at the latest when the listener next has to wait.
         """
         notification = notification or self._taken
         if notification is not None:
@@ -139,16 +135,16 @@ class BaseDurableListener(BaseListener):
             self._flush_acks(at_rest=False)
 
     def begin(self, source: Any, sequence: int) -> None:
-        """The cluster tells from a sequence on; the last part of `source` is the receiver's number."""
+        """Start or resume at `sequence`; the last item of `source` is the receiver's number."""
         number = source[-1]
         if self.receipts.number not in (None, number):
             self._queue.clear()
             self._taken = None
         self.receipts.begin(number, sequence)
-        self._flush_acks(at_rest=True)  # an acknowledgement was lost with a life
+        self._flush_acks(at_rest=True)  # a restart may have lost an acknowledgement
 
     def hear(self, notification: Notification, now_s: float) -> None:
-        """Take a notification that has arrived; the window bounds how many."""
+        """Queue an incoming notification; the window bounds the queue."""
         new = self.receipts.hear(notification)
         if new is not None:
             self._queue.put(new)
@@ -156,7 +152,7 @@ class BaseDurableListener(BaseListener):
             self._flush_acks(at_rest=True)
 
     def tell(self) -> None:
-        """Call `on_notification` with the first that is queued; one that it raises at comes again."""
+        """Pass the next notification to `on_notification`; requeue it if the callback raises."""
         assert self.on_notification is not None
         self._taken = notification = self._queue.popleft()
         try:
@@ -170,7 +166,7 @@ class BaseDurableListener(BaseListener):
             self._flush_acks(at_rest=True)
 
     def ended_by_cluster(self, why: str) -> None:
-        """The cluster tells this connection no longer."""
+        """Stop because the cluster has ended delivery to this connection."""
         super().ended_by_cluster(why)
         self._queue.clear()
         conditions = {
@@ -183,7 +179,7 @@ class BaseDurableListener(BaseListener):
         )
 
     async def _next(self) -> Notification | None:
-        """Wait for the next one; the one before it has been dealt with, unless that is told by hand."""
+        """Acknowledge the previous notification, unless `by_hand`, and wait for the next."""
         if self._taken is not None and not self._by_hand:
             self.acknowledge()
         if not self._queue:
@@ -208,12 +204,12 @@ class BaseDurableListener(BaseListener):
 
 
 class DurableListener(BaseDurableListener, Listener):
-    """Iterator over what is kept for a durable receiver; made by `Client.listen` with a name.
+    """Iterator over a durable receiver's notifications, from ``Client.listen(..., durable=name)``.
 
-    A notification is acknowledged when the next one is asked for, and the last one when the iterator is
-    closed (not when an exception leaves its ``with``); or, by hand, with `acknowledge`. What is not
-    acknowledged comes again, to whoever listens next under that name. When another connection does, or the
-    receiver is forgotten, asking for the next one raises `ClusterError`.
+    A notification is acknowledged when the next is requested or the iterator is closed, but not when an
+    exception leaves its ``with`` block. With `by_hand`, call `acknowledge`. Unacknowledged notifications are
+    redelivered to the next listener of that name. Iteration raises `ClusterError` if another connection takes
+    the name or the receiver is removed.
     """
 
     def __exit__(
@@ -226,7 +222,7 @@ class DurableListener(BaseDurableListener, Listener):
 
 
 class AsyncDurableListener(BaseDurableListener, AsyncListener):
-    """What `DurableListener` is, for ``async for``; made by `AsyncClient.listen` with a name."""
+    """A `DurableListener` for ``async for``, returned by `AsyncClient.listen`."""
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

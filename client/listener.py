@@ -1,7 +1,7 @@
-"""An owner's notifications, one by one: for a loop, an asynchronous loop, or a function that is called.
+"""Listeners deliver an owner's notifications by iteration or callback.
 
-A listener's queue is bounded. What finds no room is dropped and counted, here as in the cluster: the next
-notification that does find room says how many were lost before it, so that a gap is never silent.
+Each has a bounded queue. Overflow is dropped and counted in the next notification's `dropped`, so that loss
+is never silent.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NOTIFICATIONS_QUEUED_MAX = 100_000
 
 
 class NotificationQueue(deque[Notification]):
-    """Notifications that nobody has taken yet, and a count of those that found no room."""
+    """A bounded queue that counts the notifications it drops."""
 
     def __init__(self, queued_max: int = NOTIFICATIONS_QUEUED_MAX) -> None:
         super().__init__()
@@ -32,7 +32,7 @@ class NotificationQueue(deque[Notification]):
         self._dropped_count = 0
 
     def put(self, notification: Notification) -> None:
-        """Queue a notification, or count it as lost when there is no room."""
+        """Queue a notification, or count it as dropped if the queue is full."""
         if len(self) >= self.queued_max:
             self._dropped_count += 1 + notification.dropped
             return
@@ -43,7 +43,7 @@ class NotificationQueue(deque[Notification]):
 
 
 class BaseListener:
-    """What an owner is told, in order, and as far as nobody has taken it.
+    """Ordering and queueing shared by the blocking and asyncio listeners.
 
     Parameters
     ----------
@@ -59,12 +59,13 @@ class BaseListener:
     Attributes
     ----------
     on_notification : callable or None
-        Called with each; then nobody iterates.
+        Callback used instead of iteration.
     number : int or None
-        Of the owner, as the cluster counts those that are listened to; None where records tell it nothing.
+        The owner's number in multicast records; None without multicast.
     takes_records : bool
+        Whether it asks for multicast delivery.
     has_news : bool
-        The session has noted that `on_notification` is to be called.
+        Whether it is in the session's `CallbackQueue`.
     """
 
     def __init__(
@@ -90,7 +91,7 @@ class BaseListener:
 
     @property
     def listen_fields(self) -> dict[str, Any]:
-        """What the cluster is asked for."""
+        """Header fields of the ``listen`` request."""
         if self.owner == UNMATCHED:
             return {"unmatched": True}
         return {"owner": self.owner, "records": True} if self.takes_records else {"owner": self.owner}
@@ -101,12 +102,12 @@ class BaseListener:
         return len(self._queue)
 
     def begin(self, source: Any, sequence: int) -> None:
-        """The cluster tells from a sequence on; see `ReorderBuffer.begin`."""
+        """Start or resume at `sequence`; see `ReorderBuffer.begin`."""
         for notification in self.ordering.begin(source, sequence):
             self._queue.put(notification)
 
     def hear(self, notification: Notification, now_s: float) -> None:
-        """Take a notification that has arrived, by whatever way."""
+        """Accept a notification that arrived by unicast or multicast."""
         if self.ordering.passes(notification.sequence):
             self._queue.put(notification)
             return
@@ -119,11 +120,11 @@ class BaseListener:
             self._queue.put(ready)
 
     def ended_by_cluster(self, why: str) -> None:
-        """The cluster tells this connection no longer."""
+        """Stop because the cluster has ended delivery to this connection."""
         self.closed = True
 
     def tell(self) -> None:
-        """Call `on_notification` with the first that is queued."""
+        """Pass the next queued notification to `on_notification`."""
         assert self.on_notification is not None
         self.on_notification(self._queue.popleft())
 
@@ -139,10 +140,10 @@ class BaseListener:
 
 
 class Listener(BaseListener):
-    """Iterator over an owner's notifications; made by `Client.listen`.
+    """Iterator over an owner's notifications, returned by `Client.listen`.
 
-    It is registered with the cluster when it is made, not when it is first asked. It ends after `timeout_s`
-    without a notification (None: never) or when it is closed; as a context manager it closes itself.
+    It is registered with the cluster before iteration starts. It ends when closed, or after `timeout_s`
+    without a notification. It can be used as a context manager.
     """
 
     def __iter__(self) -> Listener:
@@ -167,7 +168,7 @@ class Listener(BaseListener):
         self.close()
 
     def close(self) -> None:
-        """Stop listening; what has arrived can still be taken."""
+        """Stop listening. Queued notifications can still be read."""
         run(self._end())
 
 
@@ -177,7 +178,7 @@ class AsyncListener(BaseListener):
     Attributes
     ----------
     task : asyncio.Task or None
-        Iterates where a function is called with each notification.
+        The task that calls `on_notification`, if one was given.
     """
 
     task: asyncio.Task[None] | None = None
@@ -204,10 +205,10 @@ class AsyncListener(BaseListener):
         await self.close()
 
     async def close(self) -> None:
-        """Stop listening; what has arrived can still be taken."""
+        """Stop listening. Queued notifications can still be read."""
         await self._end()
 
     async def ended(self) -> None:
-        """Wait until `on_notification` is called no more; raise what it has raised."""
+        """Wait for the `on_notification` task to finish, and propagate its exception."""
         if self.task is not None:
             await self.task

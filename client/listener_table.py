@@ -1,4 +1,4 @@
-"""Listeners by the numbers of their owners: who of a client's listeners is told what by a record."""
+"""Routes multicast records to a client's listeners."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from pubsub_cluster.protocol.multicast import Record
 
 
 class ListenerTable:
-    """The listeners of one client that records may tell something."""
+    """A client's multicast listeners, indexed by owner number."""
 
     def __init__(self) -> None:
         self._by_number: dict[int, BaseListener] = {}
         self._numbers = np.zeros(0, np.int32)  # the same, ascending
 
     def renew(self, listeners: Iterable[BaseListener]) -> None:
-        """Take the listeners as they are now."""
+        """Rebuild the table from the current listeners."""
         self._by_number = {one.number: one for one in listeners if one.number is not None}
         self._numbers = np.array(sorted(self._by_number), np.int32)
 
     def hear(self, record: Record, now_s: float) -> list[BaseListener]:
-        """Give listeners what a record tells their owners; return them. The event is decoded once for all."""
+        """Deliver a record to the listeners it addresses and return them. The event is decoded once."""
         entries = record.entries(self._numbers)
         if not entries.numbers:
             return []

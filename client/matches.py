@@ -1,4 +1,4 @@
-"""The answer to a published batch: who is to be told of which event.
+"""The result of publishing a batch: the subscriptions that each event matched.
 
 Match lists arrive as two flat arrays, offsets and handles, and stay so: the handles of event i are
 ``handles[offsets[i]:offsets[i + 1]]``, ascending. Nothing is copied per event unless it is asked for.
@@ -141,25 +141,14 @@ def matches_from_reply(
 
 
 def split_reply(message: Message, answer: Answer, event_counts: Sequence[int]) -> list[Matches]:
-    """Read the reply to batches that were published as one.
+    """Split the reply to a coalesced batch into one `Matches` per original batch.
 
-    Parameters
-    ----------
-    message : Message
-    answer : Answer
-        What was asked for: handles without ids, or counts.
-    event_counts : sequence of int
-        Events of each batch.
-
-    Returns
-    -------
-    list of Matches
-        Of each batch; their arrays are parts of the same ones.
+    `answer` is counts, or handles without ids. The results share their underlying arrays.
 
     Raises
     ------
     ProtocolError
-        As `matches_from_reply`, or the reply is about another number of events.
+        The reply is malformed, or its event count is not the sum of `event_counts`.
     """
     whole = matches_from_reply(message, answer, False, {})
     if whole.event_count != sum(event_counts) or whole.offsets is None or whole.counts is None:
@@ -218,8 +207,7 @@ def _offsets(
     """Return a buffer of ascending offsets, and their differences."""
     offsets = _array(buffers, buffer_idx, _OFFSET, count + 1)
     steps = offsets[1:] - offsets[:-1]
-    # Without sign: a step back is then larger than `end`, which no step of ascending offsets is. Where there
-    # is one step only, it is as good as its ends.
+    # Viewed as unsigned, a negative step exceeds `end`. A single step is covered by checking both ends.
     ascending = count < 2 or int(np.maximum.reduce(steps.view(np.uint64))) <= end
     if offsets[0] != 0 or offsets[-1] != end or not ascending:
         raise ProtocolError(f"the reply's offsets in buffer {buffer_idx} do not run from 0 to {end}")

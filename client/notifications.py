@@ -1,4 +1,4 @@
-"""What an owner hears: one notification per event that some of its subscriptions match."""
+"""Notifications, one per event and owner, and their decoding."""
 
 from __future__ import annotations
 
@@ -20,18 +20,12 @@ ListenKey: TypeAlias = tuple[str, str | None]
 
 
 def check_owner(owner: object) -> None:
-    """Refuse what no owner can be called; how long a name may be is for the cluster to say.
-
-    Raises
-    ------
-    CallerError
-        Not text, not valid Unicode, or empty: unmatched events are asked for by `Client.listen_unmatched`.
-    """
+    """Raise `CallerError` unless `owner` is a non-empty Unicode string. The cluster checks its length."""
     check_name(owner, what="owner", limits=_ANY_SIZE, error=CallerError)
 
 
 def listen_key(fields: Mapping[str, Any]) -> ListenKey:
-    """Return whose notifications a header is about."""
+    """Return the owner and durable receiver name in a header."""
     return fields.get("owner", UNMATCHED), fields.get("durable")
 
 
@@ -41,20 +35,20 @@ class Notification(NamedTuple):
     Attributes
     ----------
     owner, publisher, batch_id : str
-        No owner (`UNMATCHED`) where the event matched nobody.
+        The owner is empty for an unmatched event.
     event_index : int
-        Index of the event in its batch. ``(publisher, batch_id, event_index)`` recognises a repeat, which a
-        restart of the coordinator may cause.
+        Position in the batch. Deduplicate by ``(publisher, batch_id, event_index)``: a coordinator restart
+        can cause repeats.
     handles : tuple of int
-        Ascending.
+        Handles of the matching subscriptions, ascending.
     ids : tuple of str
-        Ids of the same subscriptions, in the same order.
+        Their ids, in the same order.
     event : object
-        The event as its publisher gave it (JSON types). Listeners of a client may share it: do not change it.
+        The event as published, in JSON types. Do not modify it: listeners may share it.
     sequence : int
-        Counts the owner's notifications while anybody listens for it, lost ones included.
+        Counts the owner's notifications, including lost ones, while it has a listener.
     dropped : int
-        Notifications that were lost directly before it, in the cluster, on their way, or in this client.
+        Notifications lost just before this one, in the cluster, in transit or in this client.
     """
 
     owner: str
@@ -96,7 +90,7 @@ def notifications_from_push(header: dict[str, Any]) -> list[Notification]:
 
 
 def head_of(record: Record) -> dict[str, Any]:
-    """Return what a record says of its event to everybody.
+    """Return a record's event and its origin.
 
     Raises
     ------
@@ -113,7 +107,7 @@ def head_of(record: Record) -> dict[str, Any]:
 def notifications_from_record(
     owners: Iterable[str], head: dict[str, Any], entries: Entries
 ) -> list[Notification]:
-    """Return what a record tells owners; `head` is that of `head_of`, the event in it shared by all."""
+    """Return a record's notification for each owner. All share the event in `head`."""
     count = len(entries.numbers)
     publisher, batch_id, event_index, event = (
         repeat(head[key], count) for key in ("publisher", "batch_id", "event_index", "event")

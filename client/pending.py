@@ -1,8 +1,7 @@
-"""A publication on its way: `publish_soon` returns at once, the answer is taken in later.
+"""Futures returned by `publish_soon`.
 
-There is no thread behind it. The answer to a blocking client comes in during any call that waits for the
-cluster: `Client.receive`, `Pending.result`, or another publication; an asynchronous client's event loop
-takes it in by itself.
+There is no background thread. A blocking client reads replies during any call that waits, such as
+`Client.receive` or `Pending.result`; an asyncio client reads them in its event loop.
 """
 
 from __future__ import annotations
@@ -18,14 +17,7 @@ from pubsub_cluster.client.transport.connection import Request
 
 
 class _BasePending:
-    """A publication and, in time, its answer.
-
-    Parameters
-    ----------
-    session : Session
-    request : Request
-    publication : Publication
-    """
+    """A publish request in flight, and its eventual result."""
 
     __slots__ = ("_matches", "_publication", "_request", "_session")
 
@@ -37,12 +29,12 @@ class _BasePending:
 
     @property
     def done(self) -> bool:
-        """True once the answer, or the error, is there; looks at nothing new."""
+        """Whether the reply or an error has been received. Does not poll the socket."""
         return self._request.finished
 
     @property
     def answered_at_s(self) -> float | None:
-        """When the answer or the error was there, by `time.monotonic`; None before."""
+        """The `time.monotonic` time of completion, or None while pending."""
         return self._request.finished_at_s
 
     async def _result(self) -> Matches:
@@ -54,12 +46,12 @@ class _BasePending:
 
 
 class Pending(_BasePending):
-    """A publication and, in time, its answer; made by `Client.publish_soon`."""
+    """The future result of `Client.publish_soon`."""
 
     __slots__ = ()
 
     def result(self) -> Matches:
-        """Return the matches; wait for them if need be, at most until the publication's time limit.
+        """Return the matches, waiting until the request's timeout if necessary.
 
         Raises
         ------
@@ -70,7 +62,7 @@ class Pending(_BasePending):
 
 
 class AsyncPending(_BasePending):
-    """A publication and, in time, its answer; made by `AsyncClient.publish_soon`. It can be awaited."""
+    """The awaitable result of `AsyncClient.publish_soon`."""
 
     __slots__ = ()
 

@@ -1,12 +1,10 @@
-"""A conversation with one cluster: pumps messages between the socket and the state machine.
+"""Moves messages between the sockets and the connection state machine, on one thread.
 
-`Session` knows requests, deadlines and listeners, not what the requests mean;
-`pubsub_cluster.client.operations.calls` does. One thread uses it. Every wait ends: with an answer, with the
-request's deadline, or with the error of a cluster that has fallen silent.
+`Session` handles requests, deadlines and listeners; `operations.calls` gives the requests their meaning. A
+wait ends with a reply, a deadline or a heartbeat timeout.
 
-What may wait is a coroutine, and all waiting is done in `_pump` and `pause`. Here these block, so that the
-coroutines never are suspended (`pubsub_cluster.client.blocking` runs them as plain calls);
-`pubsub_cluster.client.aio` overrides the two, and the same code serves asyncio.
+All waiting happens in `_pump` and `pause`. Here they block, so the coroutines never suspend and `blocking`
+can run them directly. `aio` overrides both for asyncio.
 """
 
 from __future__ import annotations
@@ -36,13 +34,13 @@ from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.language.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.protocol.messages import Buffer, Message, Op
 
-# A cluster that has no socket file is not about to answer, but may be about to start.
+# How long to wait for a missing socket file, in case the cluster is starting.
 ABSENT_S = 1.0
-# Saying goodbye is a courtesy: the cluster forgets listeners whose connection is gone.
+# `unlisten` is best effort: the cluster also drops listeners whose connection is gone.
 UNLISTEN_S = 1.0
-# How long a notification waits for one before it, which may come by another way.
+# How long a notification waits for an earlier one that may arrive by another transport.
 GAP_S_MAX = 0.1
-# More answers than a client can have unanswered: what has arrived is read before anything is given up.
+# More than can be in flight, so that every queued reply is read before a request times out.
 MESSAGES_PER_ROUND_MAX = 1_024
 
 _Listener = TypeVar("_Listener", bound=BaseListener)
@@ -55,9 +53,9 @@ class Session:
     ----------
     endpoint : str
     timeout_s : float
-        How long each request may take, all its repeats included.
+        Timeout for each request, including retries.
     way : str
-        Of `record_reader.WAYS`.
+        One of `DELIVERY_MODES`.
     """
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto") -> None:
@@ -89,14 +87,14 @@ class Session:
             self._run_callbacks()
 
     async def hello(self) -> dict[str, Any]:
-        """Return what the cluster says of itself, asking it on first use.
+        """Return the cluster's ``hello`` reply, doing the handshake on first use.
 
         Raises
         ------
         ReplyTimeoutError
-            Nobody answered within the time limit, or there is not even a socket file.
+            No reply in time, or no socket file.
         ProtocolError
-            The cluster speaks another version of the protocol.
+            The cluster uses a different protocol version.
         """
         self._check_open()
         if self.connection.hello is None:
@@ -136,15 +134,12 @@ class Session:
         return await self.wait(await self.send(op, fields, buffers))
 
     async def finish(self, request: Request) -> Request:
-        """Wait until a request is finished, well or not."""
+        """Wait until a request has succeeded or failed."""
         await self._pump(lambda: request.finished, request.deadline_s + 1.0)
         return request
 
     async def receive(self, timeout_s: float) -> int:
-        """Take in what has arrived; wait at most `timeout_s` for something that somebody is told of.
-
-        Returns how many answers and notifications those were.
-        """
+        """Process messages until a callback has run or `timeout_s` passes; return the callback count."""
         self._check_open()
         count_before = self._total_callback_count
         end_s = time.monotonic() + timeout_s
@@ -192,7 +187,7 @@ class Session:
         return listener
 
     def acknowledge(self, number: int, sequence: int) -> None:
-        """Tell the cluster what a durable receiver has dealt with; nobody waits for the answer."""
+        """Send a durable receiver's acknowledgement without waiting for the reply."""
         if not self.closed:
             fields = {"number": number, "sequence": sequence}
             now_s = time.monotonic()
@@ -200,7 +195,7 @@ class Session:
             self._do(instructions)
 
     async def pause(self, pause_s: float) -> None:
-        """Let time pass."""
+        """Sleep for `pause_s` seconds."""
         time.sleep(pause_s)
 
     async def _stop_listening(self, listener: BaseListener) -> None:
@@ -231,8 +226,7 @@ class Session:
         Raises
         ------
         ReplyTimeoutError
-            The cluster has not answered a greeting for the client's time limit, and nobody wants to be told
-            of the silence instead.
+            A heartbeat timed out and the listener has no `on_silence` callback.
         """
         self._check_open()
         end_s = math.inf if listener.timeout_s is None else time.monotonic() + listener.timeout_s
@@ -241,14 +235,14 @@ class Session:
             await self._pump(lambda: bool(listener.queued_count) or listener.closed, min(next_s, end_s))
 
     def _check_heartbeats(self, listeners: Sequence[BaseListener]) -> float:
-        """See whether the cluster is there for listeners; return when to do so again."""
+        """Check the listeners' heartbeats; return when the next check is due."""
         now_s = time.monotonic()
         for listener in listeners:
             self._do(listener.watch.look(now_s))
         return now_s + HEARTBEAT_S if listeners else math.inf
 
     def _has_news(self, count_before: int) -> bool:
-        """True when somebody is to be told of something, or has been."""
+        """Return whether a callback is pending or has run since `count_before`."""
         return bool(self.connection.finished or self._callbacks) or self._total_callback_count != count_before
 
     @property
@@ -256,7 +250,7 @@ class Session:
         return self._callback_count + self._callbacks.call_count
 
     def _check_callback_heartbeats(self) -> float:
-        """Look after those that call a function, now and then: they may be many."""
+        """Check the heartbeats of callback listeners, throttled because there may be many."""
         if time.monotonic() >= self._looked_s + HEARTBEAT_S / 2:
             self._looked_s = time.monotonic()
             self._check_heartbeats([one for one in self._listeners.values() if one.on_notification])
@@ -271,7 +265,7 @@ class Session:
         return absent and time.monotonic() - start_s >= min(ABSENT_S, self.timeout_s)
 
     async def _pump(self, done: Callable[[], bool], deadline_s: float) -> None:
-        """Let messages and time pass until `done` or the deadline; then tell who wants to be told."""
+        """Handle messages and timers until `done` or the deadline, then run callbacks."""
         while not done():
             self._turn()
             now_s = time.monotonic()
@@ -282,7 +276,7 @@ class Session:
         self._run_callbacks()
 
     def _turn(self) -> None:
-        """Take in what has arrived, then do what is overdue: a caller may have been away for long."""
+        """Read messages before handling timeouts: replies may have queued up between calls."""
         for _ in range(MESSAGES_PER_ROUND_MAX):
             frames = self._transport.receive()
             if frames is None:
@@ -296,13 +290,13 @@ class Session:
             self._note(listener)
 
     def _wake_at_s(self) -> float:
-        """Return when a turn is due, whatever arrives."""
+        """Return when the next timer is due."""
         times = [wake_s for one in self._with_gaps if (wake_s := one.ordering.wake_at_s) is not None]
         wake_s = self.connection.wake_at_s()
         return min(times, default=math.inf) if wake_s is None else min([wake_s, *times])
 
     def _run_callbacks(self) -> None:
-        """Tell of what has come, with the state in order: whoever is told may use the client."""
+        """Run callbacks. The state must be consistent, because they may re-enter the client."""
         finished = self.connection.finished
         while finished:
             request = finished.popleft()
@@ -344,7 +338,7 @@ class Session:
                 self._note(listener)
 
     def _note(self, listener: BaseListener) -> None:
-        """Remember what is to be done for a listener that has heard something."""
+        """Schedule a listener's gap timeout and callback after it has received something."""
         if listener.ordering.has_gap:
             self._with_gaps.add(listener)
         elif self._with_gaps:
@@ -352,7 +346,7 @@ class Session:
         self._callbacks.note(listener)
 
     def _begin(self, listener: BaseListener, header: Mapping[str, Any]) -> None:
-        """Take the answer to a `listen`: from which notification on, and whether it is who told before."""
+        """Apply a `listen` reply: the first sequence number, its source and the multicast address."""
         assert self.connection.hello is not None
         source = (*incarnation_of(self.connection.hello), header.get("number"))
         sequence = header.get("sequence")
@@ -366,7 +360,7 @@ class Session:
 
     def _open_records(self, facts: Mapping[str, Any]) -> None:
         if self._transport.open_records(facts, self._way):
-            for one in self._listeners.values():  # another life may have given their numbers to others
+            for one in self._listeners.values():  # a restart may have reassigned owner numbers
                 one.number = None
 
     def _take_records(self) -> None:

@@ -23,7 +23,7 @@ async def main() -> None:
                 quotes = [{"name": n, "price": p, "volume": random.randrange(999)} for n, p in price.items()]
                 matches = await publisher.publish(quotes, answer="counts")
                 print(f"{len(matches)} quotes published, {matches.match_count} matches")
-            await asyncio.sleep(0.5)  # for what is still on its way
+            await asyncio.sleep(0.5)  # let in-flight notifications arrive
 
 
 random.seed(1)

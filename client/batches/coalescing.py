@@ -1,10 +1,8 @@
-"""A list of batches: a fifth of those in flight at a time, alike ones stacked into one publication.
+"""Publishes a list of batches, coalescing compatible ones into one request.
 
-What a batch costs besides its events, to its publisher and to the cluster, it costs because it is a batch: a
-header, a request, a reply, an entry among the replies that are kept. So batches of the same columns of
-integers travel as one, the events of each behind those of the one before, and the answer is divided among
-them. If the cluster refuses that as a whole, each is published for itself: one of them may have too many
-matches, say.
+Each request has a fixed cost: a header, a reply and an entry in the reply cache. Batches with the same
+integer columns are therefore concatenated, and the reply is split. If the cluster rejects the coalesced batch
+(for too many matches, for example), its batches are retried one by one.
 """
 
 from __future__ import annotations
@@ -25,20 +23,20 @@ from pubsub_cluster.language.errors import BusyError, LimitError, PoisonBatchErr
 from pubsub_cluster.protocol.messages import Op
 
 PARTS_IN_FLIGHT = 5
-"""Of a list of batches: the fewer, the more travel together, and the sooner workers may run dry."""
+"""The in-flight window is sent in this many parts: fewer coalesce better, but may leave workers idle."""
 COALESCED_VALUES_MAX = 384 << 10
-"""What the cluster has matched in one go."""
+"""Maximum values in a coalesced batch: as many as the cluster matches at once."""
 
 
 class BatchPublisher(NamedTuple):
-    """How batches become publications.
+    """The client functions that `publish_list` uses.
 
     Attributes
     ----------
     alone : callable
         Encodes one batch.
     stacked : callable
-        Encodes several as one; None where they are not alike, or their answer could not be divided.
+        Coalesces several; returns None if they are incompatible or their reply could not be split.
     anew : callable
         Publishes one batch and waits for its matches.
     """
@@ -49,16 +47,7 @@ class BatchPublisher(NamedTuple):
 
 
 class InFlight(NamedTuple):
-    """A request, and the batches whose events it has.
-
-    Attributes
-    ----------
-    request : Request
-    publication : Publication
-    batches : sequence of Batch
-    event_counts : list of int
-        Of each of several batches.
-    """
+    """A sent request and its batches; `event_counts` is filled only for coalesced batches."""
 
     request: Request
     publication: Publication
@@ -71,12 +60,12 @@ async def publish_list(
 ) -> AsyncGenerator[Matches, None]:
     """Publish batches with at most `in_flight` of them unanswered; yield their matches in order.
 
-    None is held back while the caller has what is yielded.
+    No batch is left half-sent while the caller handles a result.
 
     Raises
     ------
     PubSubError
-        A batch is refused as a whole; those before it are answered.
+        A whole batch was rejected. Results of earlier batches have been yielded.
     """
     at_once = max(1, in_flight // PARTS_IN_FLIGHT)
     waiting: deque[InFlight] = deque()
@@ -103,7 +92,7 @@ async def publish_list(
 async def _send(
     session: Session, batches: Sequence[Batch], publisher: BatchPublisher, waiting: deque[InFlight]
 ) -> None:
-    """Send batches, as few publications as they fit into; what is sent goes to `waiting`."""
+    """Send batches in as few requests as possible and append those to `waiting`."""
     size = _coalesce_count(batches[0])
     for first in range(0, len(batches), size):
         stack = batches[first : first + size]
@@ -119,13 +108,13 @@ async def _send(
 
 
 def _coalesce_count(batch: Batch) -> int:
-    """Return how many batches like this one are stacked at most."""
+    """Return how many batches of this shape may be coalesced."""
     column_count, event_count = _shape_of(batch)
     return max(1, COALESCED_VALUES_MAX // (max(column_count, 3) * event_count)) if event_count else 1
 
 
 def _shape_of(batch: Any) -> tuple[int, int]:
-    """Return columns and events of a batch of columns; no events where it is something else."""
+    """Return the column and event counts of a columnar batch; other batches count 0 events."""
     if type(batch) is not dict or not batch:
         return 0, 0
     column = next(iter(batch.values()))
@@ -135,7 +124,7 @@ def _shape_of(batch: Any) -> tuple[int, int]:
 async def _answers(
     session: Session, sent: InFlight, publisher: BatchPublisher
 ) -> AsyncGenerator[Matches, None]:
-    """Yield the matches of each batch of a request, when they are there."""
+    """Wait for a request's reply and yield the matches of each of its batches."""
     publication, batches = sent.publication, sent.batches
     try:
         message = await session.wait(sent.request)

@@ -1,4 +1,4 @@
-"""From a publisher's batch to what ``publish`` sends: fields, buffers, and events that cannot be sent."""
+"""Encodes a batch as the header fields and buffers of a ``publish`` request."""
 
 from __future__ import annotations
 
@@ -56,21 +56,19 @@ def publication_of(
 
     Parameters
     ----------
-    batch : Batch
+    batch, answer, with_ids
         See `Client.publish`.
-    answer, with_ids
-        What is asked for.
     fields : mapping
-        Further header fields (batch id, publisher).
+        Extra header fields (batch id, publisher).
     size_bytes_max, events_max : int
-        The cluster's limits: what is above them is refused here, because the socket drops it without a word.
+        The cluster's limits, checked here because its socket silently drops oversized messages.
 
     Raises
     ------
     LimitError
         Too many events or bytes.
     EventError
-        It is no batch at all.
+        Unsupported batch type.
     """
     if with_ids and answer is not Answer.HANDLES:
         raise CallerError(
@@ -100,21 +98,9 @@ def coalesced_publication(
     size_bytes_max: int,
     events_max: int,
 ) -> Publication | None:
-    """Encode several batches as one, which has the events of each in turn.
+    """Encode several batches as one; parameters are those of `publication_of`.
 
-    Parameters
-    ----------
-    batches : sequence of Batch
-    answer : Answer
-    fields : mapping
-        Further header fields (batch id, publisher).
-    size_bytes_max, events_max : int
-        The cluster's limits.
-
-    Returns
-    -------
-    Publication or None
-        None where they are not of the same columns of integers, or beyond the limits together.
+    Returns None unless they have the same integer columns and fit the limits together.
     """
     dense = coalesced_columns(batches, PACKED_SIZE_BYTES_MAX)
     if dense is None or dense.event_count > events_max or len(dense.block) > size_bytes_max:
@@ -129,7 +115,7 @@ def _of_dense(dense: DenseColumns, header: dict[str, Any], answer: Answer, with_
 
 
 def answer_of(name: str) -> Answer:
-    """Return the answer of a name; raises `CallerError` where there is none."""
+    """Return the `Answer` with this name, or raise `CallerError`."""
     answer = _ANSWERS.get(name)
     if answer is None:
         raise CallerError("unknown value for `answer`", seen=name, limit=list(_ANSWERS))
@@ -157,21 +143,15 @@ def _check_size(event_count: int, events_max: int, size_bytes: int, size_bytes_m
 
 @functools.cache
 def _from_dicts() -> Callable[[Sequence[Mapping[str, Any]]], Payload]:
-    # An import statement costs more than encoding a small event, even where there is nothing left to import.
+    # Even a cached import statement costs more than encoding a small event.
     from pubsub_cluster.protocol.batch import payload_from_dicts
 
     return payload_from_dicts
 
 
 def payload_of(batch: Any) -> Payload:
-    """Return a batch in any of its forms as a payload.
-
-    Raises
-    ------
-    EventError
-        It is no batch at all.
-    """
-    if type(batch) is list:  # the common case: no look at abstract classes
+    """Convert a batch to a payload; raise `EventError` for an unsupported type."""
+    if type(batch) is list:  # the common case skips the slow ABC checks
         return _from_dicts()(batch)
     # Imported here: a client that only subscribes needs none of it.
     from pubsub_cluster.protocol import batch as batches

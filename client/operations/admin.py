@@ -1,4 +1,4 @@
-"""What an operator asks of a cluster: how it is, and to be otherwise."""
+"""Administrative calls: status, tuning, backup, resize and stop."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pubsub_cluster.protocol.messages import COUNTED_ITEMS, Message, Op
 RESIZE_TIMEOUT_S = 120.0
 JOB_TIMEOUT_S = 600.0
 AWAY_S_MAX = 180.0
-"""So long may a cluster not answer while it takes a restored catalogue over: a million take seconds."""
+"""How long a cluster may be unresponsive while it loads a restored catalogue."""
 _POLL_INTERVAL_S = 0.05
 StatsKind: TypeAlias = Literal["subscription", "owner", "group"]
 
@@ -46,10 +46,9 @@ class AdminCalls:
         ----------
         kind : {"subscription", "owner", "group"}
         names : iterable, optional
-            Ids, owners or numbers of groups, at most 1,000; those that there are not are left out. Without it
-            those with the most matches, notifications or records.
+            Up to 1,000 ids, owners or multicast group numbers. Unknown ones are omitted.
         top : int
-            So many of these.
+            Without `names`, return this many with the most matches, notifications or multicast records.
         """
         fields: dict[str, Any] = {"kind": kind, "top": top}
         if names is not None:
@@ -57,7 +56,7 @@ class AdminCalls:
         return list((await self._session.ask(Op.STATS, fields)).header["items"])
 
     async def tune_show(self) -> dict[str, Any]:
-        """Return what the tuner knows and has built."""
+        """Return the tuner's statistics, settings and current layout."""
         return _reply_fields(await self._session.ask(Op.TUNE, {"action": "show"}))
 
     async def tune_now(self) -> dict[str, Any]:
@@ -65,21 +64,21 @@ class AdminCalls:
         return _reply_fields(await self._session.ask(Op.TUNE, {"action": "now"}))
 
     async def tune_set(self, name: str, value: float | None) -> dict[str, Any]:
-        """Change a setting while the cluster works, and for later starts; return all that may be set.
+        """Change a setting at run time and persist it; return all tunable settings.
 
         Parameters
         ----------
         name : str
             One of the ``settings`` of `tune_show`.
-        value : float, optional
-            None: the default again; thresholds of the tuner then follow from measured costs.
+        value : float or None
+            None restores the default, which for tuner thresholds is derived from measured costs.
 
         Raises
         ------
         ProtocolError, LimitError
-            There is none of that name, or it cannot have this value.
+            Unknown name or invalid value.
         StoreError
-            It cannot be kept; nothing is changed.
+            The setting cannot be saved; nothing is changed.
         """
         if isinstance(value, float) and not math.isfinite(value):  # JSON would say null, which is the default
             raise ProtocolError(f"`{name}` is not a finite number", seen=value, remedy="Use a finite number.")
@@ -87,69 +86,69 @@ class AdminCalls:
         return dict((await self._session.ask(Op.TUNE, wanted)).header["settings"])
 
     async def tune_freeze(self, frozen: bool = True) -> dict[str, Any]:
-        """Have the tuner leave the tables as they are, or not; return all that may be set."""
+        """Freeze or unfreeze the tuner's choice of tables; return all tunable settings."""
         action = "freeze" if frozen else "thaw"
         return dict((await self._session.ask(Op.TUNE, {"action": action})).header["settings"])
 
     async def tune_import_statistics(
         self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
     ) -> dict[str, Any]:
-        """Have tables chosen by statistics of ``pipeline statistics``; return what is known of them.
+        """Tune with the output of ``pipeline statistics``; return a summary of it.
 
-        They are copied into the data directory and used until `tune_clear_statistics`, after a restart too. A
-        generation is built with them.
+        The statistics are copied into the data directory and trigger a rebuild. They stay in use, across
+        restarts, until `tune_clear_statistics`.
 
         Parameters
         ----------
         path : path
-            A folder that they were counted into, on the cluster's machine.
+            The statistics folder, on the cluster's machine.
 
         Raises
         ------
         StoreError
-            They are missing, damaged, of another version or of another schema; nothing is changed.
+            They are missing, corrupt, or for a different version or schema; nothing is changed.
         """
         wanted = {"action": "import_statistics", "path": os.path.abspath(path)}
         return await self._job(Op.TUNE, wanted, timeout_s)
 
     async def tune_clear_statistics(self) -> None:
-        """Have tables chosen by a sample of the events that come, as before `tune_import_statistics`."""
+        """Discard imported statistics and tune from sampled events again."""
         await self._session.ask(Op.TUNE, {"action": "clear_statistics"})
 
     async def backup(
         self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
     ) -> dict[str, Any]:
-        """Write every live subscription to a file on the cluster's machine; return what is in it.
+        """Write all subscriptions to a file on the cluster's machine; return a summary.
 
         Raises
         ------
         StoreError
-            The file cannot be written, or the change table is damaged.
+            The file cannot be written, or the change log is corrupt.
         ReplyTimeoutError
-            It is not done yet; it goes on.
+            The backup is still running.
         """
         return await self._job(Op.BACKUP, {"path": os.path.abspath(path)}, timeout_s)
 
     async def restore(
         self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
     ) -> dict[str, Any]:
-        """Replace all subscriptions by those of a backup; return what was in it.
+        """Replace all subscriptions with those of a backup; return a summary.
 
-        The cluster begins another life; clients wait for it, and send again.
+        The cluster restarts. Clients wait for it and resend their requests.
 
         Raises
         ------
         StoreError, StartError
-            The backup is damaged, of another format, or does not fit here; nothing is changed.
+            The backup is corrupt or incompatible; nothing is changed.
         ReplyTimeoutError
-            It is not done yet, and goes on; or the cluster has not answered for three minutes.
+            The restore is still running, or the cluster has not responded for three minutes.
         ClusterError
-            The cluster was restarted meanwhile: the backup may be in force or not.
+            Another restart interrupted the restore, which may or may not have completed.
         """
         return await self._job(Op.RESTORE, {"path": os.path.abspath(path)}, timeout_s)
 
     async def verify(self, sample: int | None = None, *, timeout_s: float = JOB_TIMEOUT_S) -> dict[str, Any]:
-        """Compare what is durable, the catalogue and the layout's answers; return the counts.
+        """Check that the store, the catalogue and the layout agree; return the counts.
 
         Parameters
         ----------
@@ -195,27 +194,27 @@ class AdminCalls:
         timeout_s: float = RESIZE_TIMEOUT_S,
         on_look: Callable[[dict[str, Any]], None] | None = None,
     ) -> dict[str, Any]:
-        """Change the number of workers while the cluster works; return its status.
+        """Change the number of workers without stopping the cluster; return its status.
 
         Parameters
         ----------
         shards, replicas : int, optional
-            As they are, without them.
+            Unchanged by default.
         wait : bool
-            Return only when the new workers take every batch and those that are not needed have left.
+            Wait until the new workers are serving and the surplus ones have exited.
         timeout_s : float
-            Longest wait; the resize goes on after it.
+            Maximum wait. The resize continues after a timeout.
         on_look : callable, optional
-            Called with each status while it waits.
+            Called with each polled status.
 
         Raises
         ------
         LimitError, SegmentError
-            There are too many workers, or too little shared memory, for it; nothing is changed.
+            Too many workers or too little shared memory; nothing is changed.
         ReplyTimeoutError
             The new workers are not ready yet.
         ClusterError
-            Another resize came in between: what it asked for holds.
+            Another resize superseded this one.
         """
         now = await self.status()
         wanted = {
@@ -251,7 +250,7 @@ class AdminCalls:
             await self._session.pause(_POLL_INTERVAL_S)
 
     async def stop_cluster(self) -> None:
-        """Ask the cluster to finish what it has accepted and stop; returns when it has agreed."""
+        """Ask the cluster to finish accepted work and stop. Does not wait for it to exit."""
         await self._session.ask(Op.STOP, {})
 
 

@@ -1,4 +1,4 @@
-"""The schema of a cluster, and the rules by which publishers extend it."""
+"""Calls that read and extend a cluster's schema."""
 
 from __future__ import annotations
 
@@ -14,56 +14,55 @@ from pubsub_cluster.protocol.messages import Op
 class SchemaCalls:
     """Calls about the schema; part of `Calls`.
 
-    Each extension is one change for all publishers and subscribers: durable when it is answered, and in force
-    for every request after that. `SchemaConflictError` says why a rule cannot be applied; nothing is changed
-    then (`docs/semantics.md`, event types).
+    An extension is durable when the call returns and applies to every later request from any client. A
+    `SchemaConflictError` leaves the schema unchanged (`docs/semantics.md`, event types).
     """
 
     _session: Session
 
     async def schema_show(self) -> Schema:
-        """Return the schema as it is."""
+        """Return the current schema."""
         return await self._schema("show")
 
     async def schema_add_domain(self, domain: Domain) -> Schema:
-        """Add a domain, for attributes to be declared by its name; return the extended schema.
+        """Add a named domain for use in attribute declarations; return the new schema.
 
         Raises
         ------
         SchemaConflictError
-            Events have no types here, or there is a domain of this name.
+            The schema is untyped, or the name is taken.
         """
         return await self._schema("add_domain", domain.to_json())
 
     async def schema_add_attribute(self, name: str, domain: str, *, unique: bool = False) -> Schema:
-        """Add an attribute, for types to have; return the extended schema.
+        """Declare an attribute for use in event types; return the new schema.
 
         Parameters
         ----------
         name : str
         domain : str
-            A kind of domain without a list of values (``"float"``), or the name of a domain that was added.
+            A built-in domain that needs no value list (``"float"``), or a named domain.
         unique : bool
-            No event has several values of it, whatever its types are.
+            Allow at most one value per event, in every type.
 
         Raises
         ------
         SchemaConflictError
-            Events have no types here, or there is an attribute of this name.
+            The schema is untyped, or the name is taken.
         CallerError
-            There is no such domain.
+            Unknown domain.
         """
         definition = {"name": name, "domain": domain, "unique": unique}
         return await self._schema("add_attribute", definition)
 
     async def schema_extend_type(self, event_type: str, attribute: str, *, multiple: bool = False) -> Schema:
-        """Give an event type one more attribute, an optional one; return the extended schema.
+        """Add an optional attribute to an event type; return the new schema.
 
         Raises
         ------
         SchemaConflictError
-            Events have no types here, or there is no such type; the attribute is not declared, or the type
-            has it already; it is declared unique and would be multiple.
+            The schema is untyped, the type is unknown, or the attribute is undeclared, already in the type,
+            or both unique and `multiple`.
         """
         definition = {"type": event_type, "name": attribute, "multiple": multiple}
         return await self._schema("extend_type", definition)
@@ -82,17 +81,17 @@ class SchemaCalls:
         ----------
         name : str
         mandatory, optional : tuple of str
-            Its attributes, declared ones.
+            Names of declared attributes.
         multiple : tuple of str
-            Those of them that may have several values.
+            The attributes among them that may have several values.
 
         Raises
         ------
         SchemaConflictError
-            Events have no types here, or there is a type of this name; an attribute is not declared, or is
-            declared unique and would be multiple.
+            The schema is untyped, the name is taken, or an attribute is undeclared or both unique and
+            multiple.
         CallerError
-            An attribute is given twice, or is in `multiple` alone.
+            An attribute is listed twice, or only in `multiple`.
         """
         event_type = event_type_of(name, mandatory, optional, multiple)
         return await self._schema("add_type", event_type.to_json())
@@ -107,7 +106,7 @@ class SchemaCalls:
 def event_type_of(
     name: str, mandatory: tuple[str, ...], optional: tuple[str, ...], multiple: tuple[str, ...]
 ) -> EventType:
-    """Return an event type whose attributes are told by lists.
+    """Build an event type from lists of attribute names.
 
     Raises
     ------

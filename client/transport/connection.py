@@ -1,17 +1,16 @@
-"""A client's side of the wire protocol as a state machine: events in, instructions out, no sockets, no clock.
+"""The client side of the wire protocol, as a state machine without sockets or a clock.
 
-The idea is the Lazy Pirate pattern, made careful about large batches. A request that stays unanswered
-is not sent again blindly: a small ``hello`` goes out first.
+Retries follow ZeroMQ's Lazy Pirate pattern. To avoid resending large batches needlessly, an unanswered
+request first triggers a small ``hello`` probe:
 
-- It is answered by the same *life* of the coordinator: the cluster is there and works on it. The request
-  is sent again only after a second silence, and at most `RESENDS_MAX` times.
-- It is answered by another life: the coordinator was restarted. Every pending request is sent again at
-  once, with the ids that it had, and every listener is registered again.
-- It is not answered: the connection is given up, a new one greets the cluster, and everything pending
-  follows the answer. This goes on until the requests' own deadlines, which nothing extends.
+- The same coordinator incarnation replies: it is still working. The request is resent only after a second
+  silent period, at most `RESENDS_MAX` times.
+- A new incarnation replies: pending requests are resent with their original ids, and listeners are registered
+  again.
+- No reply: the client reconnects and resends after the handshake, until each request's fixed deadline.
 
-A refusal ``busy`` is no answer either: the request is sent again after the pause that the cluster asked
-for, unless its deadline comes first.
+A ``busy`` error is backpressure: the request is resent after the delay that the cluster asks for, unless its
+deadline comes first.
 """
 
 from __future__ import annotations
@@ -55,21 +54,18 @@ NO_REPLY_REMEDY = (
 
 @dataclass(eq=False, slots=True)
 class Request:
-    """One request on its way; finished when `reply` or `error` is set.
+    """A request in flight; finished when `reply` or `error` is set.
 
     Attributes
     ----------
-    request_id : str
-    op : Op
     frames : list of bytes-like
-        As sent; sent again unchanged.
+        Kept for resending.
     deadline_s : float
         On the caller's clock.
     crossed_restart : bool
-        It was sent to more than one life of the coordinator, so an earlier send may have been carried out.
-    finished_at_s : float or None
+        It was resent after a coordinator restart, so an earlier send may have been applied.
     on_finish : callable or None
-        Whom to tell; the state machine only puts the request into `Connection.finished`.
+        Run by the session; the state machine only appends the request to `Connection.finished`.
     """
 
     request_id: str
@@ -95,7 +91,7 @@ class Request:
 
 @dataclass(slots=True)
 class Instructions:
-    """What has to be done now, in this order: reconnect, send, begin to listen, join, take notifications."""
+    """Actions for the session, in order: reconnect, send, start listeners, join groups, deliver."""
 
     reconnect: bool = False
     send: list[list[Buffer]] = field(default_factory=list)
@@ -105,7 +101,7 @@ class Instructions:
 
 
 NOTHING = Instructions()
-"""What most answers ask for; not to be changed."""
+"""The shared empty instructions. Do not modify."""
 
 
 class Connection:
@@ -114,12 +110,11 @@ class Connection:
     Parameters
     ----------
     client_id : str
-        Unique among all clients of all time; request ids start with it.
+        Globally unique prefix for request ids.
     endpoint : str
-        For error texts only.
+        For error messages only.
     silence_s : float
-        First time after which an unanswered request makes the client ask whether the cluster is there;
-        doubles for each request up to `SILENCE_S_MAX`.
+        Initial wait before an unanswered request triggers a probe; doubles up to `SILENCE_S_MAX`.
     """
 
     def __init__(self, client_id: str, endpoint: str, silence_s: float = SILENCE_S) -> None:
@@ -139,7 +134,7 @@ class Connection:
         self.hello_error: PubSubError | None = None
         self.listen_errors: dict[ListenKey, PubSubError] = {}
         self.heard_at_s: float | None = None
-        self.greeted_at_s = -math.inf  # only a greeting tells of another life of the coordinator
+        self.greeted_at_s = -math.inf  # only a `hello` reply reveals a restart
         self.reconnect_count = 0
         self.stray_count = 0
 
@@ -172,14 +167,14 @@ class Connection:
         self._pending.pop(request.request_id, None)
 
     def set_listening(self, fields: Mapping[str, Any], on: bool) -> None:
-        """Keep (or no longer keep) a listener registered over reconnects and restarts: what it asks for."""
+        """Add or remove a listener that is registered again after reconnects and restarts."""
         if on:
             self._listening[listen_key(fields)] = fields
         else:
             self._listening.pop(listen_key(fields), None)
 
     def probe(self, now_s: float) -> Instructions:
-        """Ask now whether the cluster is there, unless that question is already out."""
+        """Send a ``hello`` probe unless one is in flight."""
         if self._probe_id is not None:
             return NOTHING
         return Instructions(send=[self._new_probe(now_s)])
@@ -216,7 +211,7 @@ class Connection:
         return _begun(message) if request.op is Op.LISTEN else NOTHING
 
     def tick(self, now_s: float) -> Instructions:
-        """Let time pass: expire, probe, reconnect and send again whatever is due."""
+        """Expire, probe, reconnect and resend as due."""
         if now_s < self._due_s:
             return NOTHING
         instructions = Instructions()
@@ -245,7 +240,7 @@ class Connection:
         return self._due_s if self._pending or self._probe_id is not None else None
 
     def close(self, error: PubSubError, now_s: float) -> None:
-        """Let every unanswered request end with an error."""
+        """Fail all pending requests."""
         for request in list(self._pending.values()):
             self._finish(request, now_s, error=error)
 
@@ -356,7 +351,7 @@ class Connection:
             self._finish(request, now_s, error=self.no_reply(f"no answer to `{request.op}` came in time"))
 
     def no_reply(self, condition: str, remedy: str = NO_REPLY_REMEDY) -> ReplyTimeoutError:
-        """Return the error of a request that nobody answered."""
+        """Return the error for a request that timed out."""
         return ReplyTimeoutError(
             condition,
             seen=self._endpoint,
@@ -368,12 +363,12 @@ class Connection:
 
 
 def _begun(message: Message) -> Instructions:
-    """Return what the answer to a `listen` asks for: notifications follow it on the same connection."""
+    """Return the instructions for a `listen` reply."""
     return Instructions(listening=[message.header]) if message.op == REPLY else NOTHING
 
 
 def _joined(instructions: Sequence[Instructions]) -> Instructions:
-    """Return what several answers ask for; mostly nothing."""
+    """Merge the instructions for several replies."""
     found = [one for one in instructions if one is not NOTHING]
     if not found:
         return NOTHING

@@ -10,7 +10,7 @@ from pubsub_cluster.protocol.messages import PROTOCOL_VERSION, Buffer, Op, reque
 
 
 def hello_frames(client_id: str, request_id: str) -> list[Buffer]:
-    """Return the frames of a greeting."""
+    """Return the frames of a ``hello`` request."""
     return request_frames(
         Op.HELLO, request_id, {"client": client_id, "version": PROTOCOL_VERSION, "replies": True}
     )

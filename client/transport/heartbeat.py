@@ -1,4 +1,4 @@
-"""Whoever listens may hear nothing for hours: this tells a quiet cluster from one that is gone."""
+"""Heartbeats let an idle listener distinguish a quiet cluster from a dead one."""
 
 from __future__ import annotations
 
@@ -8,26 +8,26 @@ from collections.abc import Callable
 from pubsub_cluster.client.notifications import ListenKey
 from pubsub_cluster.client.transport.connection import NOTHING, Connection, Instructions
 
-# A listener greets the cluster this often to notice that it was restarted.
+# Interval between probes, which also detect a restart.
 HEARTBEAT_S = 2.0
-# Silence after a greeting that a listener is told of; the cluster answers at once.
+# How long a probe may go unanswered before `on_silence` is called.
 SILENCE_REPORTED_S = HEARTBEAT_S
-# A greeting counts from its answer, which comes a little later: who looks in time must not find it too early.
+# The interval starts at the probe's reply; this slack keeps a punctual check from being too early.
 HEARTBEAT_FRACTION = 0.75  # of `HEARTBEAT_S`
 
 
 class HeartbeatMonitor:
-    """Looks after one listener; a pure state machine, like the connection.
+    """The heartbeat state of one listener. Does no I/O.
 
     Parameters
     ----------
     connection : Connection
     key : (str, str or None)
-        Of the listener.
+        The listener's owner and durable name.
     timeout_s : float
-        A silence of this length after a greeting is an error, unless somebody is told of silences instead.
+        A probe unanswered for this long is an error, unless `on_silence` is given.
     on_silence, on_return : callable or None
-        Called once for each silence, and when the cluster is heard again after one that was told.
+        Called once at the start and the end of each outage.
     """
 
     def __init__(
@@ -44,23 +44,23 @@ class HeartbeatMonitor:
         self._on_silence = on_silence
         self._on_return = on_return
         self._looked_s = -math.inf
-        self._asked_s = math.inf  # when the cluster was greeted first since it was heard
+        self._asked_s = math.inf  # time of the first unanswered probe
         self._reported = False
 
     def look(self, now_s: float) -> Instructions:
-        """Return what to do; to be called at least every `HEARTBEAT_S` while somebody waits.
+        """Return the probe to send, if one is due. Call at least every `HEARTBEAT_S` while waiting.
 
         Raises
         ------
         ReplyTimeoutError
-            The cluster has not answered a greeting for `timeout_s`.
+            A probe went unanswered for `timeout_s`.
         PubSubError
-            It has refused the listener after a restart.
+            The cluster rejected the listener after a restart.
         """
         error = self._connection.listen_errors.pop(self._key, None)
         if error is not None:
             raise error
-        is_back = now_s - self._looked_s > 2 * HEARTBEAT_S  # nobody has waited meanwhile
+        is_back = now_s - self._looked_s > 2 * HEARTBEAT_S  # the caller was not polling
         is_heard = (self._connection.heard_at_s or 0.0) >= self._asked_s
         if is_back or is_heard:
             self._asked_s = math.inf
@@ -69,21 +69,19 @@ class HeartbeatMonitor:
             if self._on_return is not None:
                 self._on_return()
         self._looked_s = now_s
-        silence_s = (
-            now_s - self._asked_s
-        )  # below zero while no greeting is out: nothing to hear is no sign then
+        silence_s = now_s - self._asked_s  # negative if no probe is out
         if self._on_silence is not None:
             if silence_s >= SILENCE_REPORTED_S and not self._reported:
                 self._reported = True
                 self._on_silence()
         elif silence_s >= self._timeout_s:
-            self._looked_s = -math.inf  # whoever waits once more waits as long again
+            self._looked_s = -math.inf  # the next wait gets a full timeout
             raise self._connection.no_reply(
                 f"the cluster stopped responding while listening for `{self._key[0]}`"
             )
         if (
             now_s - self._connection.greeted_at_s < HEARTBEAT_FRACTION * HEARTBEAT_S
-        ):  # nothing else that is answered counts
+        ):  # only `hello` replies count
             return NOTHING
         self._asked_s = min(self._asked_s, now_s)
         return self._connection.probe(now_s)

@@ -1,7 +1,7 @@
-"""Takes in records of the groups that this client's owners are in (`pubsub_cluster.protocol.multicast`).
+"""Receives multicast records (`protocol.multicast`) for the groups of this client's owners.
 
-On the cluster's host records are read from its ring in shared memory, and messages only tell how far;
-elsewhere, or where that is asked for, the messages are the records.
+On the cluster's host, records are read from the shared-memory ring, and PUB/SUB messages carry only its write
+position. On other hosts, or on request, the messages carry the records.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from pubsub_cluster.protocol.paths import records_endpoint
 MESSAGES_QUEUED_MAX = 1_000
 MESSAGES_PER_TURN_MAX = 1_024
 DELIVERY_MODES = ("auto", "pubsub", "unicast")
-"""How a client is notified: as is cheapest here, by records as messages, or only by pushes."""
+"""Values of `notified_by`: the cheapest transport, PUB/SUB multicast, or unicast only."""
 _WAKE = b"w"
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
 log = logging.getLogger("pubsub_cluster.client")
 
 
 def reached_from(endpoint: str, facts: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return where records are for a client of an endpoint: by TCP, at the next port."""
+    """Return the multicast address as seen from `endpoint`; over TCP it is the next port."""
     return {**facts, "endpoint": records_endpoint(endpoint)} if endpoint.startswith("tcp://") else facts
 
 
 class MulticastReader:
-    """The records of one cluster's life.
+    """Reads the multicast records of one coordinator incarnation.
 
     Parameters
     ----------
@@ -56,7 +56,7 @@ class MulticastReader:
     Raises
     ------
     ProtocolError
-        The facts are none.
+        `facts` is malformed.
     """
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], facts: Mapping[str, Any], way: str) -> None:
@@ -83,14 +83,14 @@ class MulticastReader:
         self._wanted: dict[int, set[tuple[int, int]]] = {}
 
     def join(self, invitation: Mapping[str, Any]) -> None:
-        """Subscribe to the topics of groups, then say so by a token.
+        """Subscribe to the groups' topics, then to a token topic as confirmation.
 
-        The topics of the generation before are kept: it is in force until this one is.
+        The previous generation's topics are kept, because it stays active until the cutover.
 
         Raises
         ------
         ProtocolError
-            It is no invitation.
+            The invitation is malformed.
         """
         try:
             generation, groups = int(invitation["generation"]), [int(one) for one in invitation["groups"]]
@@ -136,7 +136,7 @@ class MulticastReader:
         return [Record(body) for body in bodies]
 
     def close(self) -> None:
-        """Let go of socket and ring."""
+        """Close the socket and the ring."""
         self.socket.close(linger=0)
         if self.ring is not None:
             self.ring.close()

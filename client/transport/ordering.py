@@ -1,8 +1,7 @@
-"""Puts an owner's notifications in order, and counts those that are lost.
+"""Reorders an owner's notifications by sequence number and counts losses.
 
-The cluster numbers them (`sequence`); they may come by several ways, so that one overtakes another. A gap is
-waited out for a while, then what lies in it is lost, and counted with the next notification. What has been
-given already, or given up, is discarded. Pure: no sockets, no clock.
+Unicast and multicast messages can overtake each other. A gap that stays open too long counts as lost and is
+reported with the next notification. Duplicates and late arrivals are discarded. Does no I/O.
 """
 
 from __future__ import annotations
@@ -17,14 +16,14 @@ HELD_MAX = 10_000
 
 
 class ReorderBuffer:
-    """The order of the notifications of one owner.
+    """Holds out-of-order notifications of one owner.
 
     Attributes
     ----------
     wait_s : float
-        How long a gap may stay open: 0 while all come by one way, which never changes their order.
+        How long a gap may stay open; 0 with a single transport, which preserves order.
     repeated_count : int
-        Discarded notifications.
+        Duplicates and late arrivals discarded.
     """
 
     def __init__(self, wait_s: float = 0.0) -> None:
@@ -37,14 +36,9 @@ class ReorderBuffer:
         self._order: list[int] = []  # a heap of the same sequences
 
     def begin(self, source: Any, sequence: int) -> list[Notification]:
-        """The cluster has begun to tell, from a sequence on; return what was held before that.
+        """Start or resume at `sequence`; return the held notifications that precede it.
 
-        Parameters
-        ----------
-        source : object
-            Who counts: the same as before only if what lies between was missed.
-        sequence : int
-            Of the next notification.
+        `source` identifies the sequence counter. Skipped numbers count as lost only if it is unchanged.
         """
         same = source == self._source
         ready = self._give_up_to(sequence if same else None)
@@ -56,17 +50,14 @@ class ReorderBuffer:
         return ready
 
     def passes(self, sequence: int) -> bool:
-        """Return whether it is a notification's turn and nothing is missing; count it as given if so.
-
-        Nearly always it is; `take` is for all others.
-        """
+        """Fast path: advance and return True if `sequence` is next with no loss. Otherwise use `take`."""
         if sequence != self._next or self._held or self._lost:
             return False
         self._next = sequence + 1
         return True
 
     def take(self, notification: Notification, now_s: float) -> list[Notification]:
-        """Take one that has arrived; return those whose turn it is."""
+        """Add a notification; return those that are ready, in order."""
         sequence = notification.sequence
         if self._next is None:
             self._next = sequence
@@ -81,7 +72,7 @@ class ReorderBuffer:
         return self.tick(now_s)
 
     def tick(self, now_s: float) -> list[Notification]:
-        """Let time pass; return those whose turn it is, or whose predecessors are given up."""
+        """Expire old gaps; return the notifications that are ready."""
         ready: list[Notification] = []
         while self._order:
             first = self._order[0]

@@ -1,7 +1,7 @@
-"""Reads records from a cluster's ring in shared memory; knows when it was lapped.
+"""Reads multicast records from the shared-memory ring and detects overruns.
 
-Nothing is locked and nothing is written: what is copied is compared with its position and checksum
-afterwards. The writer may overwrite anything at any time.
+The reader takes no lock, and the writer may overwrite a record at any time. Each record is therefore copied
+first and then validated by position and checksum.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ SHARED_MEMORY = "/dev/shm"
 
 
 class RingReader:
-    """A place in a ring.
+    """A read cursor into the broadcast ring.
 
     Parameters
     ----------
     facts : mapping
-        As the reply to ``hello`` has them under ``ring``.
+        ``records.ring`` in the reply to ``listen``.
 
     Attributes
     ----------
@@ -35,9 +35,9 @@ class RingReader:
     Raises
     ------
     OSError
-        The ring cannot be mapped: it is another host's, or another user's.
+        The ring cannot be mapped: it belongs to another host or user.
     ProtocolError
-        The facts are none.
+        `facts` is malformed.
     """
 
     def __init__(self, facts: Mapping[str, Any]) -> None:
@@ -58,20 +58,12 @@ class RingReader:
         if self._data_offset + size > len(self._map):
             raise ProtocolError("the broadcast ring is smaller than its declared size", seen=len(self._map))
         self.size_bytes = size
-        # A hint, and never too late: what a reader may get is written after it has been asked to join.
+        # Starting at the current end misses nothing: this reader's records are written after it joins.
         self.position = int.from_bytes(self._map[end_offset : end_offset + 8], "little")
         self.lapped_count = 0
 
     def read(self, end: int, wanted: Set[tuple[int, int]]) -> list[bytes]:
-        """Return the records of some groups up to a position.
-
-        Parameters
-        ----------
-        end : int
-            As a message told it.
-        wanted : set of (int, int)
-            Generation and group.
-        """
+        """Return the records up to position `end` whose (generation, group) is in `wanted`."""
         found: list[bytes] = []
         while self.position < end:
             step = self._step(end, wanted, found)
@@ -83,11 +75,11 @@ class RingReader:
         return found
 
     def close(self) -> None:
-        """Let go of the ring."""
+        """Unmap the ring."""
         self._map.close()
 
     def _step(self, end: int, wanted: Set[tuple[int, int]], found: list[bytes]) -> int | None:
-        """Take one record; return how far it reaches, None where it was overwritten."""
+        """Read one record; return the bytes to advance, or None if it was overwritten."""
         if end - self.position > self.size_bytes:
             return None
         place = self.position % self.size_bytes

@@ -1,8 +1,7 @@
-"""The client's socket, a DEALER that can be thrown away and opened again; another one for records.
+"""The client's sockets: a reopenable DEALER for requests and an optional SUB for multicast.
 
-Rules: nothing here blocks but `wait`, which is bounded. A message that the socket has no room for is
-dropped: `pubsub_cluster.client.transport.connection` sends again what stays unanswered, so that a full queue
-and a lost connection are one case and not two.
+Only `wait` blocks, with a timeout. A message is dropped if the send queue is full. `connection` resends
+unanswered requests, so a full queue and a lost connection are handled alike.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ LAST = int(zmq.NOBLOCK)
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
 SELECT_DESCRIPTORS_MAX = 1_024
 COPIED_SIZE_BYTES_MAX = 1 << 19
-"""Copying less is cheaper than sharing it: a third thread would have to be told when it is out."""
+"""Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
 # A reply's largest frame: eight bytes for each of 16 million matches.
 FRAME_SIZE_BYTES_MAX = 1 << 28
 
@@ -39,15 +38,10 @@ class Transport:
     endpoint : str
         ``ipc://...`` or ``tcp://...``. Connecting succeeds whether or not anything listens there.
 
-    Attributes
-    ----------
-    descriptor : int
-        Becomes readable when something has changed since the socket was looked at last, no more.
-
     Raises
     ------
     CallerError
-        `endpoint` is none.
+        `endpoint` is invalid.
     """
 
     def __init__(self, endpoint: str) -> None:
@@ -63,14 +57,12 @@ class Transport:
         self._both: select.epoll | None = None
 
     def open_records(self, facts: Mapping[str, Any], way: str) -> bool:
-        """Take in records as well, as the cluster says where; return whether that is new.
-
-        Those of another life are let go of.
+        """Open the multicast reader, replacing an outdated one; return whether a new one was opened.
 
         Raises
         ------
         ProtocolError
-            The facts are none.
+            `facts` is malformed.
         """
         if self.records is not None and self.records.facts == facts:
             return False
@@ -110,7 +102,7 @@ class Transport:
 
     @property
     def descriptor(self) -> int:
-        """Readable when something may have changed since the sockets were looked at last."""
+        """An edge-triggered descriptor that is readable when a socket's state may have changed."""
         return self._descriptor if self._both is None else self._both.fileno()
 
     def receive(self) -> list[bytes] | None:
