@@ -1,8 +1,8 @@
-"""Every error that a user of the cluster can meet, in one short tree.
+"""The exception hierarchy.
 
-An error says the condition, the value seen, the limit and the remedy, as fields and as text. It
-crosses processes as a plain dictionary (`to_dict`, `error_from_dict`) and survives pickling.
-`caller_fault` tells a request that was wrong from a cluster that could not serve a right one.
+Each error carries a condition, the value seen, the limit and a remedy, as fields and in its message. Errors
+cross processes as dictionaries (`to_dict`, `error_from_dict`) and can be pickled. `caller_fault`
+distinguishes an invalid request from a cluster failure.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class PubSubError(Exception):
         return (error_from_dict, (self.to_dict(),))
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the error as a dictionary that JSON can carry."""
+        """Return the error as a JSON-serialisable dictionary."""
         body: dict[str, Any] = {"code": self.code, "condition": self.condition}
         if self.seen is not None:
             body["seen"] = _plain(self.seen)
@@ -69,7 +69,7 @@ class PubSubError(Exception):
 
 
 class CallerError(PubSubError):
-    """The request was wrong; sending it again unchanged gives the same answer."""
+    """The request is invalid; retrying it unchanged will fail again."""
 
     code = "caller_error"
     caller_fault = True
@@ -119,7 +119,7 @@ class LimitError(CallerError):
 
 
 class ProtocolError(CallerError):
-    """A message is not of our protocol, or one of its buffers lies about itself."""
+    """A message is malformed, or its buffers do not match its header."""
 
     code = "bad_message"
 
@@ -143,13 +143,13 @@ class WindowError(CallerError):
 
 
 class ClusterError(PubSubError):
-    """The cluster could not serve a request that was right."""
+    """The cluster could not serve a valid request."""
 
     code = "cluster_error"
 
 
 class BusyError(ClusterError):
-    """No room for the batch now; `fields` has ``retry_after_s``."""
+    """Backpressure: the cluster cannot accept the batch now; `fields` has ``retry_after_s``."""
 
     code = "busy"
 
@@ -173,7 +173,7 @@ class ReplyTimeoutError(ClusterError):
 
 
 class StartError(ClusterError):
-    """The cluster cannot start here; said before anything is started."""
+    """The cluster cannot start in this environment; raised before any process is started."""
 
     code = "cannot_start"
 
@@ -208,7 +208,7 @@ def _by_code() -> dict[str, type[PubSubError]]:
 
 
 def _plain(value: Any, depth: int = 0) -> Any:
-    """Return a value as JSON can carry it, cut where it is deep, long or many: it is shown, not used."""
+    """Return a JSON-serialisable copy for display, truncated in depth and length."""
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, str):
@@ -229,7 +229,7 @@ def _plain(value: Any, depth: int = 0) -> Any:
 
 
 def shown(value: Any) -> str:
-    """Return a value as a person is shown it: texts in quotes, so that ``"60"`` and ``60`` differ."""
+    """Format a value for a message. Strings are quoted, so that ``"60"`` and ``60`` differ."""
     if value is None or isinstance(value, bool):
         return {None: "null", True: "true", False: "false"}[value]
     if isinstance(value, str):
@@ -243,7 +243,7 @@ def shown(value: Any) -> str:
 
 
 def allowed(limit: Any) -> str:
-    """Return a limit as a person is shown it: words are no values and stand without quotes."""
+    """Format a limit for a message. Descriptions are not quoted."""
     if isinstance(limit, list | tuple | set | frozenset):
         return ", ".join(str(item) for item in limit)
     return shown(limit) if isinstance(limit, dict) else str(limit)

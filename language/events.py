@@ -1,9 +1,8 @@
-"""One event, from a Python object to canonical values by attribute name.
+"""Validates one event and flattens it to canonical values by attribute name.
 
-Nested objects are flattened by joining names with a dot, arrays become several values, nulls and empty
-lists are missing. Everything that is not plain JSON, or is outside a limit or a declared domain, makes the
-event refused, with an `EventError` that names the attribute; nothing is coerced or cut. Paths that join
-to the same name are one attribute with several values.
+Nested keys are joined with dots, arrays become multiple values, and nulls and empty lists count as missing.
+Paths that join to the same name form one multi-valued attribute. A value that is not JSON, exceeds a limit or
+is outside its domain raises `EventError`; nothing is coerced or truncated.
 """
 
 from __future__ import annotations
@@ -43,13 +42,7 @@ _UNCHANGED_TYPE: dict[DomainKind, type] = {
 
 
 class EventReader:
-    """Reads the events of one cluster: its schema and limits, and the names seen so far.
-
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    """
+    """Flattens events for one schema and set of limits, caching validated names."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self.schema = schema
@@ -157,7 +150,7 @@ class EventReader:
             )
 
     def _checked_scalar(self, name: str, value: Any) -> Any:
-        """Return a scalar that is checked; of an instant where the attribute is one, its microseconds."""
+        """Validate a scalar, converting a datetime to microseconds for a timestamp attribute."""
         if _is_instant(value):
             declared = self._declared.get(name)
             if declared is not None and declared[0].domain is DomainKind.TIMESTAMP:
@@ -238,13 +231,13 @@ def flatten_event(event: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DE
 
 
 def event_reader(schema: Schema, limits: Limits) -> EventReader:
-    """Return the reader for these very objects, made on first use."""
+    """Return a reader cached by the identity of `schema` and `limits`."""
     key = (id(schema), id(limits))
     reader = _READERS.get(key)
     if reader is None:
         if len(_READERS) >= _READERS_MAX:
             _READERS.clear()
-        # The reader keeps schema and limits alive, so that their addresses stay theirs.
+        # The reader keeps both objects alive, so their ids cannot be reused.
         reader = _READERS[key] = EventReader(schema, limits)
     return reader
 
@@ -302,7 +295,7 @@ def _is_instant(value: Any) -> bool:
 def _remedy_of(value: Any) -> str | None:
     if _is_instant(value):
         return "Declare the attribute as `timestamp`, or send RFC 3339 text or integer microseconds."
-    # By their names, because who reads events of JSON needs no NumPy for it.
+    # Compare type names to avoid importing NumPy.
     if isinstance(value, date | time | timedelta) or type(value).__name__ in ("datetime64", "timedelta64"):
         return (
             "Send timestamps as RFC 3339 text with an offset or as integer microseconds, and durations as "

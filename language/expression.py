@@ -1,9 +1,8 @@
-"""The expression tree: what a subscription says, before anything is done to it.
+"""The syntax tree of a subscription: `And`, `Or`, `Not` and `Atom`.
 
-A tree is made of `And`, `Or`, `Not` and `Atom`; constants are kept as the user wrote them (a timestamp
-as its text, for instance). The forms make well-formed trees only; one made by hand is checked by
-`pubsub_cluster.language.syntax.wellformed`. What needs the schema is checked by
-`pubsub_cluster.language.compiler.normalise`.
+Constants are kept as written; a timestamp is still a string, for example. The parsers produce only
+well-formed trees, and `syntax.wellformed` checks those built by hand. Checks that need the schema are in
+`compiler.normalise`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Every limit of the language and of a batch, named once. Reaching one is an answer, never a crash."""
+"""Limits on expressions, events and batches. Exceeding one is reported as an error."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ INT64_MAX = 2**63 - 1
 LIKE_SEGMENT_MAX = 256
 """Characters between two stars of a ``like`` pattern, where a ``?`` stands among them."""
 LIKE_SEGMENTS_MAX = 4_096
-"""Of all such segments of a pattern together: each is compiled."""
+"""Total characters in all such segments of a pattern, each of which is compiled."""
 PATTERN_MEMORY_BYTES_MAX = 2 << 20
 """RE2 holds a compiled pattern and its cache of states within this."""
 PATTERN_STEPS_MAX = 4_096
-"""Instructions of a compiled regular expression, a class of characters being one: where the cache of states
-does not help, a character of a text costs as many, of some 15 ns each."""
+"""Instructions in a compiled regular expression, counting a character class as one.
+
+When RE2's state cache misses, each costs about 15 ns per input character.
+"""
 
 _COLUMNS_DEFAULT = 4_096
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The limits in force; a cluster's are fixed at its start.
+    """Configurable limits, fixed when a cluster starts.
 
     Attributes
     ----------
@@ -86,6 +88,6 @@ DEFAULT_LIMITS = Limits()
 
 
 def check_limit(limit_name: str, seen: int, limit: int, what: str, remedy: str) -> None:
-    """Raise `LimitError` when `seen` is above `limit`; `what` names the thing counted."""
+    """Raise `LimitError` if `seen` exceeds `limit`. `what` is a plural noun phrase for the message."""
     if seen > limit:
         raise LimitError(f"too many {what}", seen=seen, limit=limit, remedy=remedy, limit_name=limit_name)

@@ -1,8 +1,8 @@
-"""Canonical predicates and the normal form of an expression: what every engine compiles.
+"""Canonical predicates and normal forms: the input of every engine.
 
-A `Predicate` is what is left of an atom when its constants have been brought to the attribute's
-domain: comparisons have become ranges of one value kind, ``in`` a set, ``!=`` and ``not in`` a value
-kind without some constants. Equal predicates are equal tuples, so a dictionary interns them.
+A `Predicate` is an atom with its constants converted to the attribute's domain. Comparisons become ranges of
+one value kind, ``in`` becomes a set, and ``!=`` and ``not in`` become exclusions. Predicates are tuples, so a
+dictionary can intern them.
 
 Value kinds and constants
     number: Python int or float, compared exactly; timestamps are int microseconds, enumerated values

@@ -1,9 +1,9 @@
-"""A decoded batch: for each attribute, the values its events have, as flat arrays by value kind.
+"""A decoded batch: flat arrays of values for each attribute and value kind.
 
-This is what matching starts from, whatever the publisher sent (dictionaries, JSON or columns). Rows are
-sorted by event; several rows of one event are the several values of a multi-valued attribute. A refused
-event has no rows at all. Everything is canonical: schema applied, timestamps as microseconds, enumerated
-values as ranks, hierarchical ones as pre-order numbers, numbers as number keys (`language.values`).
+The representation is the same for dictionaries, JSON and columns. Rows are sorted by event; a multi-valued
+attribute has several rows per event, and a rejected event has none. Values are canonical: timestamps are
+microseconds, enumerated values ranks, hierarchical values pre-order numbers, and numbers are keys as defined
+in `language.values`.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class RawBatch(NamedTuple):
 def without_events(
     attributes: Mapping[str, AttributeEntries], refused: Collection[int], event_count: int
 ) -> dict[str, AttributeEntries]:
-    """Return entries without the rows of some events, those to refuse."""
+    """Return the entries without the rows of rejected events."""
     is_kept = np.ones(event_count, dtype=np.bool_)
     is_kept[list(refused)] = False
     kept: dict[str, AttributeEntries] = {}

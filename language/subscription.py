@@ -1,6 +1,6 @@
-"""What a subscription says: its expression as bytes of JSON, its validity window, its metadata.
+"""Validates a subscription's expression, validity window and metadata.
 
-Whoever takes subscriptions in, the coordinator or a job that builds a catalogue, judges them by these.
+The coordinator and offline catalogue builds share these checks.
 """
 
 from __future__ import annotations
@@ -26,13 +26,7 @@ Form: TypeAlias = NormalForm | Conjunction
 
 
 class ExpressionReader:
-    """Reads expressions under one schema and its limits; not for several threads.
-
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    """
+    """Compiles text and JSON expressions by the fastest applicable path. Not thread-safe."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self._schema = schema
@@ -42,7 +36,7 @@ class ExpressionReader:
         self._conjunctions = ConjunctionCompiler(schema, limits)
 
     def conjunction(self, expression: bytes) -> Conjunction | None:
-        """Return the form of an expression of the commonest kind; None: find out the long way."""
+        """Compile a simple conjunction; return None if the general compiler is needed."""
         return self._conjunctions.read(expression)
 
     def form_of(self, expression: bytes) -> Form:
@@ -65,7 +59,7 @@ class ExpressionReader:
 
 
 def decoded(expression: bytes) -> Any:
-    """Return an expression that came as bytes; raises `ExpressionError` when they are no JSON."""
+    """Decode a JSON-encoded expression, or raise `ExpressionError`."""
     try:
         return msgspec.json.decode(expression)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

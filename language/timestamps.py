@@ -1,7 +1,7 @@
-"""Instants as RFC 3339 text.
+"""Parses RFC 3339 timestamps.
 
-Only the profile of RFC 3339 is read, by one pattern: ISO 8601 allows more (week dates, no offset, commas)
-and means different instants to different readers. The years 0000 to 9999 all work, which `datetime` cannot.
+Other ISO 8601 forms (week dates, no offset, commas) are rejected because parsers disagree on them. Unlike
+`datetime`, this supports all years from 0000 to 9999.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _LEAP_CYCLE_DAYS: Final = 146_097  # 400 years; the Gregorian calendar repeats a
 
 
 def timestamp_us(text: str) -> int | None:
-    """Return the instant of an RFC 3339 text in microseconds since the epoch, or None if it is none.
+    """Convert RFC 3339 text to microseconds since the epoch; return None if it is invalid.
 
     An offset is required; ``-00:00`` means UTC. Digits past microseconds are cut, toward the past. A leap
     second is the same instant as the second after it, as in POSIX time.
@@ -50,13 +50,7 @@ def timestamp_us(text: str) -> int | None:
 
 
 def parse_timestamp(name: str, text: str | None) -> int | None:
-    """Return an instant in microseconds since the epoch: RFC 3339 text, or the number itself.
-
-    Raises
-    ------
-    WindowError
-        It is neither.
-    """
+    """Parse RFC 3339 text or integer microseconds since the epoch, or raise `WindowError`."""
     if text is None:
         return None
     if text.lstrip("-").isdecimal():

@@ -1,4 +1,4 @@
-"""What clients and the coordinator exchange, and where they find each other.
+"""The wire protocol between clients and the coordinator: messages, batch formats and socket paths.
 
 Start with `messages`.
 """

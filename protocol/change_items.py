@@ -1,8 +1,7 @@
-"""Requests that change the catalogue, taken apart by type: what most of them are.
+"""Fast, typed parsing of subscribe, update and unsubscribe requests.
 
-The items of such a request keep their expressions as they came. An item that is not of the usual shape makes
-the whole request go through `protocol.parse_message`, which alone says what is wrong with a request; what is
-wrong with an item is said when the item's turn comes.
+Expressions stay undecoded. A request with an unusual item falls back to `messages.parse_message`, which
+reports malformed requests. Item values are validated later, when each item is processed.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     def body(self) -> dict[str, Any]:
         """Return the members that are given; the expression as it came."""
         body = {"expr": self.expr}
-        # Not a loop over names: each of a million lines of a load comes here.
+        # Unrolled for speed: this runs for every line of a bulk load.
         if self.id is not msgspec.UNSET:
             body["id"] = self.id
         if self.owner is not msgspec.UNSET:
@@ -74,10 +73,9 @@ _decode = msgspec.json.Decoder(_Subscribe | _Update | _Unsubscribe).decode
 
 
 def parse_change(frames: list[Buffer]) -> Message | None:
-    """Take a request to change the catalogue apart; its items are `ChangeItem`, its ids texts.
+    """Parse a subscription change, with items as `ChangeItem`.
 
-    None for any other message, and for one that is not as it must be or has an unusual item:
-    `protocol.parse_message` and `protocol.check_request` say why, or take it as it is.
+    Returns None for other, unusual or malformed messages; use `parse_message` and `check_request` for those.
     """
     if not 2 <= len(frames) <= FRAME_COUNT_MAX or frames[0] != MAGIC:
         return None

@@ -1,12 +1,8 @@
-"""The wire protocol between clients and the coordinator: frames, ops and header fields, without sockets.
+"""Builds and parses the messages between clients and the coordinator. Does no I/O.
 
-A message is a list of frames: the magic ``PSC1``, a JSON header, then raw buffers that the header
-describes. `docs/reference/protocol.md` is the reference for other languages; the tables below are its
-counterpart in code, and a test holds the two together. Both sides build and take apart every message here, so
-that neither can understand the frames differently from the other.
-
-Rules: a header is one JSON object; a field that an op does not know is refused, never ignored; a message
-that is not ours is a `ProtocolError`, whatever its bytes are.
+A message is a list of frames: the magic ``PSC1``, a JSON header object, then raw buffers that the header
+describes. Unknown fields and malformed messages raise `ProtocolError`. A test keeps the field tables below
+consistent with `docs/reference/protocol.md`.
 """
 
 from __future__ import annotations
@@ -26,7 +22,7 @@ PROTOCOL_VERSION = 1
 FRAME_COUNT_MAX = 2 + 5 * 4096
 # Above this, putting buffers into one frame costs more than their frames do.
 PACKED_SIZE_BYTES_MAX = 4 << 20
-# Room above `Limits.batch_size_bytes_max` that a receiver leaves for a frame that is not a batch buffer.
+# Allowance above `Limits.batch_size_bytes_max` for frames that are not batch buffers.
 FRAME_SLACK_BYTES = 1 << 16
 REQUEST_ID_SIZE_MAX = 256
 
@@ -34,7 +30,7 @@ Buffer: TypeAlias = bytes | bytearray | memoryview
 
 
 class Op(enum.StrEnum):
-    """What a client can ask for."""
+    """Request types."""
 
     HELLO = "hello"
     PING = "ping"
@@ -61,7 +57,7 @@ class Op(enum.StrEnum):
 
 
 class Answer(enum.StrEnum):
-    """How much of a batch's matches its publisher wants back."""
+    """The level of detail in a publish reply."""
 
     HANDLES = "handles"
     COUNTS = "counts"
@@ -73,7 +69,7 @@ ERROR = "error"
 NOTIFY = "notify"
 INVITE = "invite"
 UNMATCHED = ""
-"""Stands for the owner where events are told that matched nobody; no owner has this name."""
+"""The reserved owner name for events that matched no subscription."""
 TUNE_ACTIONS = ("show", "now", "set", "freeze", "thaw", "import_statistics", "clear_statistics")
 
 
@@ -140,27 +136,27 @@ SUBSCRIBE_ITEM_FIELDS = Fields(
 )
 UPDATE_ITEM_FIELDS = Fields(frozenset({"id", "expr"}), frozenset({"valid_from", "valid_until", "metadata"}))
 RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX = 100, 1_000
-"""Retained events that a new subscription is told, unless it says how many; and the most that it may say."""
+"""Default and maximum number of retained events returned for a new subscription."""
 DESCRIBED_IDS_MAX = 1_000
-"""Ids of one request to describe: their metadata is the reply, and has to fit into a message."""
+"""Maximum ids per ``describe`` request, so that their metadata fits one reply."""
 DESCRIBED_EXPRESSIONS_MAX = 100
 """The same with expressions, each of which is looked up on the disk."""
 STATS_KINDS = ("subscription", "owner", "group")
 COUNTED_ITEMS, COUNTED_ITEMS_MAX = 20, 1_000
-"""Items of one reply to `stats`, unless it is asked for so many, and the most that may be asked for."""
+"""Default and maximum number of items in a ``stats`` reply."""
 LISTED_MAX = 1_000
 LISTED_SIZE_BYTES_MAX = 1 << 20
-"""Subscriptions of one page, and about the bytes of their ids and expressions, unless one alone has more."""
+"""Limits per page: subscriptions, and approximate bytes. A single subscription may exceed the latter."""
 _ALWAYS = frozenset({"op", "request"})
 _OPS = {op.value: op for op in Op}
 INVITE_FIELDS = frozenset({"generation", "groups", "token"})
 NOTIFY_FIELDS = frozenset({"owner", "durable", "publisher", "batch_id", "dropped", "events", "ended"})
 WINDOW_DEFAULT, WINDOW_MAX = 1_000, 100_000
-"""Notifications that a durable receiver may have unacknowledged, unless it says how many; and the most."""
+"""Default and maximum number of unacknowledged notifications for a durable receiver."""
 
 
 class Message(NamedTuple):
-    """A message taken apart.
+    """A parsed message.
 
     Attributes
     ----------
@@ -194,7 +190,7 @@ def request_frames(
 
 
 def as_json(value: Any) -> bytes:
-    """Return a value as bytes of JSON; raises `ProtocolError` where that cannot carry it."""
+    """Encode a value as JSON, or raise `ProtocolError`."""
     try:
         return orjson.dumps(value)
     except orjson.JSONEncodeError as error:
@@ -227,7 +223,7 @@ def invite_frames(generation: int, groups: Sequence[int], token: bytes) -> list[
 
 
 def parse_message(frames: Sequence[Buffer]) -> Message:
-    """Take a message apart.
+    """Parse a message.
 
     Raises
     ------
@@ -266,7 +262,7 @@ def parse_message(frames: Sequence[Buffer]) -> Message:
 
 
 class PublishHeader(msgspec.Struct, forbid_unknown_fields=True):
-    """The header of a request to publish, its long fields as they came."""
+    """The header of a publish request, with its long fields undecoded."""
 
     op: Literal["publish"]
     request: Annotated[str, msgspec.Meta(min_length=1, max_length=REQUEST_ID_SIZE_MAX)]
@@ -281,7 +277,7 @@ class PublishHeader(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class PublishRequest(NamedTuple):
-    """A request to publish, taken apart: what most messages are.
+    """A parsed publish request.
 
     Attributes
     ----------
@@ -301,10 +297,10 @@ _publish_header = msgspec.json.Decoder(PublishHeader).decode
 
 
 def parse_publish(frames: list[Buffer]) -> PublishRequest | None:
-    """Take a request to publish apart; its fields ``batch`` and ``sizes`` stay as they came (`msgspec.Raw`).
+    """Parse a publish request, leaving ``batch`` and ``sizes`` undecoded.
 
-    A publisher's batches are mostly alike, so whoever reads these fields may know them already. None for any
-    other message, and for one that is not as it must be: `parse_message` and `check_request` say why.
+    These fields usually repeat, so the caller can cache them by their bytes. Returns None for other or
+    malformed messages; use `parse_message` and `check_request` for those.
     """
     if not 2 <= len(frames) <= FRAME_COUNT_MAX or frames[0] != MAGIC:
         return None

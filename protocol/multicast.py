@@ -1,8 +1,7 @@
-"""Records: what is sent to a group of owners once, instead of to each of its members.
+"""The binary format of multicast records.
 
-A record tells one event to all owners whom it concerns; a receiver finds its own by their numbers and passes
-over the rest. On one host records travel in a ring in shared memory, elsewhere as messages; these are the
-bytes of both. All integers are little-endian.
+A record carries one event and its matches for a group of owners. Each receiver looks up its owners by number
+and ignores the rest. The shared-memory ring and PUB/SUB use the same bytes. Integers are little-endian.
 
     record: counts (8 uint32: owners k, handles m, bytes of the head, of the ids, 0...) |
         numbers int32[k], ascending | handle offsets uint32[k + 1] | sequences uint64[k] | handles uint64[m] |
@@ -29,21 +28,21 @@ from pubsub_cluster.language.errors import ProtocolError
 FRAME = struct.Struct("<QIIIi")
 """Before a record in a ring: position, size in bytes, checksum, generation of groups, group."""
 FILLER = 0xFFFFFFFF
-"""The size in a frame that says: nothing follows up to the ring's end; go on at its beginning."""
+"""A frame size that marks a wrap-around to the start of the ring."""
 RECORD_SIZE_BYTES_MAX = 1 << 26
 ALIGN_BYTES = 8
 
 _COUNTS = struct.Struct("<8I")
 LIFE_SIZE_BYTES = 8
-"""What tells the topics of one life of a coordinator from those of another."""
+"""Size of the topic field that identifies a coordinator incarnation."""
 
 _TOPIC = struct.Struct("<c8sIi")
-# A subscriber that connects again tells its topics in the order of their bytes: tokens have to be the last.
+# On reconnect, a subscriber resends its topics in byte order; tokens must sort last.
 _WAKE, _WHOLE, _TOKEN = b"w", b"r", b"~"
 
 
 class Entries(NamedTuple):
-    """What a record tells some owners, an item of each list for each of them.
+    """A record's matches for selected owners, as parallel lists.
 
     Attributes
     ----------
@@ -86,7 +85,7 @@ def whole_topic(life: bytes, generation: int, group: int) -> bytes:
 
 
 def token_topic(token: bytes) -> bytes:
-    """Return the topic that says: this connection has subscribed to all that came before."""
+    """Return the topic with which a connection confirms its earlier subscriptions."""
     return _TOKEN + token
 
 
@@ -119,13 +118,7 @@ def encode_record(head: dict[str, Any], columns: Columns) -> list[bytes]:
 
 
 class Record:
-    """A record as it was received.
-
-    Raises
-    ------
-    ProtocolError
-        The bytes are none.
-    """
+    """A received multicast record. The constructor raises `ProtocolError` if it is malformed."""
 
     def __init__(self, data: bytes) -> None:
         try:
@@ -151,7 +144,7 @@ class Record:
         return head
 
     def entries(self, numbers: npt.NDArray[np.int32]) -> Entries:
-        """Return what it tells some owners, by their numbers (int32, ascending)."""
+        """Return the entries for the given owner numbers (int32, ascending)."""
         if not len(self.numbers) or not len(numbers):
             return NO_ENTRIES
         at = np.searchsorted(self.numbers, numbers)
@@ -181,7 +174,7 @@ class Record:
 
 
 def frame(position: int, pieces: Sequence[bytes], generation: int, group: int) -> bytes:
-    """Return what stands before a record in a ring; the checksum covers it and the record."""
+    """Return the ring frame for a record; the checksum covers both."""
     size_bytes = sum(map(len, pieces))
     checksum = zlib.crc32(struct.pack("<QIIi", position, size_bytes, generation, group))
     for piece in pieces:
@@ -195,14 +188,14 @@ def filler(position: int) -> bytes:
 
 
 def is_whole(framed: tuple[int, int, int, int, int], record: bytes) -> bool:
-    """Whether a record is the one that its frame tells of, whole."""
+    """Return whether a record matches its frame's checksum."""
     position, size_bytes, checksum, generation, group = framed
     found = zlib.crc32(struct.pack("<QIIi", position, size_bytes, generation, group))
     return zlib.crc32(record, found) == checksum
 
 
 def framed_size_bytes(size_bytes: int) -> int:
-    """Return the room that a record of a size takes in a ring."""
+    """Return a record's size in the ring, with frame and padding."""
     return FRAME.size + size_bytes + -size_bytes % ALIGN_BYTES
 
 

@@ -1,7 +1,7 @@
-"""Several requests in one message, or several answers for clients that take them so (``hello`` says it).
+"""Multipart messages: several requests or replies in one ZeroMQ message.
 
-A message costs both sides far more than the bytes in it. What leaves at the same moment for the same
-connection shares one: the headers in a list, the buffers in one frame. Each is what it would be alone.
+Per-message overhead dominates for small messages, so those ready for the same connection are combined:
+headers in a list, buffers in one frame. Clients opt in to multipart replies in ``hello``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pubsub_cluster.protocol.messages import ERROR, FRAME_COUNT_MAX, MAGIC, REPL
 
 REPLIES, REQUESTS = "replies", "requests"
 REPLIES_SIZE_BYTES_MAX = 96 << 10
-"""Buffers of answers that share a message; a client that keeps one of the answers keeps them all."""
+"""Maximum buffer bytes in a multipart reply; holding one part keeps them all in memory."""
 REQUESTS_SIZE_BYTES_MAX = 512 << 10
 """Bytes of requests that a client sends in one message; a larger one goes alone."""
 REQUESTS_MAX = 256
@@ -34,7 +34,7 @@ _requests = msgspec.json.Decoder(_Requests).decode
 
 
 def multipart_frames(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buffer]:
-    """Return the frames of one message that carries all of them, each given as its own frames.
+    """Combine messages, each given as its frames, into one multipart message.
 
     Parameters
     ----------
@@ -77,7 +77,7 @@ def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
             limit=REQUESTS_MAX,
         )
     buffer_count = sum(map(len, header.sizes))
-    if buffer_count > FRAME_COUNT_MAX:  # a few bytes of text each, and a hundred times as many as views
+    if buffer_count > FRAME_COUNT_MAX:  # a view takes about 100 times the memory of its size in JSON
         raise ProtocolError(
             "a multipart message has too many buffers", seen=buffer_count, limit=FRAME_COUNT_MAX
         )
@@ -86,13 +86,7 @@ def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
 
 
 def parse_replies(message: Message) -> Iterator[Message]:
-    """Yield the answers that a message carries.
-
-    Raises
-    ------
-    ProtocolError
-        It does not carry what its header says.
-    """
+    """Yield the replies in a multipart message; raise `ProtocolError` if it is malformed."""
     replies, sizes = message.header.get("replies"), message.header.get("sizes")
     if not isinstance(replies, list) or not isinstance(sizes, list) or len(replies) != len(sizes):
         raise ProtocolError("a multipart reply needs `replies` and `sizes` lists of equal length")

@@ -1,9 +1,8 @@
-"""Where a cluster keeps its files, and the check that nobody else can read or replace them.
+"""Data directory and socket paths, and their permission checks.
 
-Clients and the coordinator both find the socket from the data directory alone, so the rules live here,
-below both. A directory that holds a socket is 0700 and ours: file permissions are the authentication on
-one host. Everything is checked with `lstat`, so that a symbolic link planted in a shared folder is refused
-and never followed.
+Clients and the coordinator both derive the socket path from the data directory. File permissions are the only
+local authentication, so that directory must have mode 0700 and belong to the current user. Checks use
+`lstat`, which rejects a symbolic link planted in a shared folder.
 """
 
 from __future__ import annotations
@@ -73,9 +72,8 @@ def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
 def socket_path(data_dir: str | os.PathLike[str], name: str = CLIENT_SOCKET_NAME) -> Path:
     """Return the path of a cluster's socket file, short enough for the system.
 
-    It is ``<data_dir>/<name>`` where that fits into 107 bytes, else a file of that name in a private
-    directory below ``/tmp``, derived from the data directory. Both levels of that one are created and
-    checked here, for clients too: a socket in somebody else's folder is nobody's cluster.
+    This is ``<data_dir>/<name>`` if it fits 107 bytes, and otherwise a file in a private directory under
+    ``/tmp``. Clients also create and check that directory, so another user cannot impersonate the cluster.
 
     Raises
     ------
@@ -107,7 +105,7 @@ def client_endpoint(data_dir: str | os.PathLike[str]) -> str:
 
 
 def records_endpoint(endpoint: str) -> str:
-    """Return where a cluster publishes records, from where its clients connect to.
+    """Derive the multicast endpoint from the client endpoint.
 
     ``ipc://.../records.sock`` beside the clients' socket; of ``tcp://host:port`` the next port.
 

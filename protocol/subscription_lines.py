@@ -1,8 +1,6 @@
-"""Subscriptions as lines of a file: what a line may be, and what is wrong with one that is none.
+"""Parses subscription files, one subscription per line, for the CLI and the pipeline.
 
-A line is an object with ``expr`` and, if wanted, more; an expression in JSON form; a JSON string that holds
-the text form; or the text form itself. Whoever reads such files, the command line or the pipeline, reads them
-here. What a line's expression means, and whether it may stand, is judged by those who take the subscription.
+`read_item` lists the accepted forms. Expressions are validated later, when they are subscribed.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ def read_item(line: bytes, owner: str | None, as_it_is: bool = False) -> dict[st
     Raises
     ------
     ExpressionError, WindowError
-        The line is none of these, or one of its instants is none.
+        The line or one of its timestamps is malformed.
     """
     line = line.strip()
     if not line:

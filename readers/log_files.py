@@ -1,10 +1,8 @@
-"""Log events from files and pipes: lines of JSON, a block at a time, whatever they are packed in.
+"""Reads NDJSON log files and pipes in blocks of lines.
 
-A source is a file of NDJSON, plain, gzip or zip (told by its first bytes, not by its name), a folder of
-such files, or ``-``, standard input. Lines end in LF or CRLF. They are numbered from 1 as an editor would,
-so a blank line is counted although it is no event. Memory is bounded by one block and one line: a line
-beyond `LINE_SIZE_BYTES_MAX` is refused without being held. Nothing here stops at bad input: a line or a
-file that cannot be read becomes a `BadLine`, and reading goes on with the next one.
+A source is a plain, gzip or zip file (detected by content), a folder of them, or ``-`` for standard input.
+Lines end in LF or CRLF and are numbered from 1, including blank ones. Memory is bounded by one block plus
+`LINE_SIZE_BYTES_MAX`. An unreadable line or file is reported as a `BadLine` and skipped.
 """
 
 from __future__ import annotations
@@ -25,8 +23,7 @@ from pubsub_cluster.language.errors import EventError, PubSubError
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 
 UNREADABLE = (OSError, EOFError, zlib.error, zipfile.BadZipFile, NotImplementedError, RuntimeError)
-"""What reading a packed file raises: it is torn or damaged, packed in an unknown way (`NotImplementedError`),
-or has a password (`RuntimeError`)."""
+"""Errors from files that are truncated, corrupt, encrypted or compressed by an unsupported method."""
 
 BLOCK_SIZE_BYTES = 1 << 20
 LINE_SIZE_BYTES_MAX = 16 << 20
@@ -103,14 +100,9 @@ def stored_size_bytes(sources: Iterable[str]) -> int | None:
 
 
 def read_blocks(sources: Iterable[str], on_bad: OnBad) -> Iterator[Block]:
-    """Read all sources, one after the other.
+    """Read the sources in order; ``-`` is standard input.
 
-    Parameters
-    ----------
-    sources : iterable of str
-        Paths; ``-`` is standard input.
-    on_bad : callable
-        Hears of every file that cannot be read (to its end) and of lines that are too long.
+    `on_bad` is called for each unreadable file and each line that is too long.
     """
     for source in expand(sources):
         name = STDIN_NAME if source == STDIN else Path(source).name
@@ -151,19 +143,19 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
 
 
 def is_gzip(head: bytes) -> bool:
-    """Say whether a file that begins so is packed with gzip."""
+    """Return whether `head` starts with the gzip magic number."""
     return head.startswith(_GZIP)
 
 
 def unpacked(file: Any, head: bytes) -> Any:
-    """Return what is packed in a file that begins so; the file itself where it is plain."""
+    """Wrap `file` in a decompressor if its first bytes, `head`, indicate gzip."""
     if not is_gzip(head):
         return file
     return io.BufferedReader(cast(io.RawIOBase, gzip.GzipFile(None, "rb", fileobj=file)))
 
 
 def unreadable(error: Exception) -> EventError:
-    """Return what is told of a file whose reading ended with one of `UNREADABLE`."""
+    """Convert one of the `UNREADABLE` exceptions to an `EventError`."""
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     return EventError(
         f"the file cannot be read: {reason}", remedy="Lines read before the error were processed."
@@ -176,7 +168,7 @@ def _file_blocks(path: Path, on_bad: OnBad) -> Iterator[Block]:
         if head in _ZIPS:
             yield from _zip_blocks(path, on_bad)
             return
-        # A pipe that is named like a file cannot be wound back.
+        # The path may be a named pipe, which cannot seek.
         start = _PeekedFile(head, file)
         if not is_gzip(head):
             yield from _lines(start, path.name, lambda size_bytes: size_bytes, on_bad)
@@ -226,7 +218,7 @@ class _PeekedFile:
         return found
 
     def seek(self, offset: int) -> int:
-        """Refuse: a pipe cannot be wound back, and nobody reads twice."""
+        """Raise: the underlying file may be a pipe."""
         raise io.UnsupportedOperation("seek")
 
 
@@ -260,7 +252,7 @@ def _lines(file: Any, name: str, stored: Callable[[int], float], on_bad: OnBad) 
 
 
 class _Pipe:
-    """Standard input: what there is, so that whoever follows a log does not wait for a full block."""
+    """Reads what is available on standard input, so that following a log does not wait for a full block."""
 
     def read(self, size: int) -> bytes:
         read: Callable[[int], bytes] = getattr(sys.stdin.buffer, "read1", sys.stdin.buffer.read)

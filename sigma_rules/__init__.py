@@ -1,18 +1,17 @@
-"""Sigma detection rules as subscriptions: who says what between a rule, its expression and a log event.
+"""Translates Sigma detection rules to subscriptions. Start with `rules`.
 
 The folder is not called `sigma` because that is the import name of the parser (pySigma, the extra ``sigma``).
 
-The work is split in two, so that a rule needs nothing but the expression language, and a normalised log
-event is an ordinary event that may go to a live cluster, to `Engine` or to the naive matcher alike:
+Rules become ordinary expressions and log entries ordinary events, so both work with a cluster, `Engine` or
+the naive matcher:
 
-- **Rules** (`rules`, `expressions`, `logsources`). `rules.load_rules` turns rule files into expression trees,
-  with the rule's id as the subscription's id. An expression tests the event's own attributes by the rule's
-  field names, its log source included (``Channel`` and ``EventID``). It relies on what a normalised event
-  promises: every value is there as its **text**, and a field that the event lacks is there under its alias.
-- **Events** (`events`). `events.normalise` turns one decoded JSON event into one normalised event; it is the
-  reference for every faster reader.
+- `rules.load_rules` turns rule files into expression trees that include the log source test (``Channel`` and
+  ``EventID``). The rule's id is the subscription's id.
+- `events.normalise` prepares an event for these expressions: every value is present as a string, and missing
+  fields are filled in from aliases. It is the reference for faster readers.
+- `detection` runs rules over log files.
 
-How each rule of the contract is said:
+Sigma features translate as follows:
 
 =============================  ==============================================================================
 text, wildcards, windash,      ``= in prefix suffix contains like`` with `ignore_case` on the value's text

@@ -1,4 +1,4 @@
-"""Decimal texts in a range, as a regular expression: how ``lt lte gt gte`` see a number that is a text.
+"""Builds regular expressions that apply ``lt lte gt gte`` to numbers stored as strings.
 
 A decimal text is an optional minus, digits, and optionally a point and digits; leading zeros do not count.
 """

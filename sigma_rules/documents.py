@@ -1,4 +1,4 @@
-"""Rule documents from files, folders and zip archives, with a bound on what one of them may take."""
+"""Reads size-limited YAML rule documents from files, folders and zip archives."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def _archive(path: Path) -> Iterator[Document]:
 
 
 def _documents(where: str, data: bytes) -> Iterator[Document]:
-    """Give the documents of one file; what cannot be read ends it."""
+    """Yield a file's documents, stopping at the first error."""
     import yaml
     from sigma.rule.base import SigmaYAMLLoader
 

@@ -1,6 +1,6 @@
-"""A log event as the rules' expressions want it: `normalise`, the plain and exact form.
+"""Normalises log events for Sigma expressions.
 
-What it promises, and what any faster reader has to promise too:
+Any faster reader must give the same guarantees:
 
 1. Nested objects are flattened with a dot, arrays become several values; null and empty lists are left out.
 2. Every value is there as its text: a text itself, an integer in decimal (of any size), a boolean as ``true``

@@ -1,7 +1,7 @@
-"""A rule's detections and conditions as an expression over normalised events.
+"""Translates a rule's detections and conditions to an expression over normalised events.
 
-The tree is kept as the rule has it: nothing is multiplied out, and negations stay where they are. Only what
-is one test in the language becomes one: alternatives of whole values of one field are one ``in``.
+The rule's Boolean structure is preserved, except that alternative exact values of a field merge into one
+``in``.
 """
 
 from __future__ import annotations
@@ -59,10 +59,9 @@ _FLAGS: Final = (
 
 
 class _RuleSyntax(PythonRegexEngine):
-    """Regular expressions of a rule have Python's syntax; the parser only wants to know whether they compile.
+    """Validates rule regexes with Python's syntax, but matches detection names with RE2.
 
-    It also matches names of detections by patterns that it makes of `1 of name*`, which could be made to
-    backtrack for ages: those it searches with RE2.
+    pySigma turns `1 of name*` into a pattern that could otherwise backtrack catastrophically.
     """
 
     def compile(self, pattern: str, flags: int = 0) -> RegexPattern:
@@ -94,7 +93,7 @@ def detection_expression(rule: SigmaRule) -> Expression:
 
 
 def _check_keywords(detection: SigmaDetection) -> None:
-    """Refuse what the condition tree no longer tells from a plain keyword."""
+    """Reject anchored keywords, which the condition tree cannot distinguish from plain ones."""
     for item in detection.detection_items:
         if isinstance(item, SigmaDetection):
             _check_keywords(item)
@@ -121,7 +120,7 @@ def _node(item: Any) -> Expression:
 
 
 def _joined(connective: type[And] | type[Or], children: list[Expression]) -> Expression:
-    """Return a connective without operands of its own sort; an OR's whole values of a field are one test."""
+    """Join children, flattening nested connectives and merging an OR's equalities by field."""
     flat: list[Expression] = []
     for child in children:
         if type(child) is connective:

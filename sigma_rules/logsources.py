@@ -27,7 +27,7 @@ _KEYS = {
 
 @dataclass(frozen=True, slots=True)
 class LogSource:
-    """A rule's log source; None is what it does not say."""
+    """A rule's log source; unspecified parts are None."""
 
     product: str | None = None
     category: str | None = None
@@ -49,7 +49,7 @@ class Alias:
 
 @dataclass(frozen=True, slots=True)
 class LogSources:
-    """The table.
+    """Log source conditions and field aliases.
 
     Attributes
     ----------

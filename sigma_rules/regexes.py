@@ -1,7 +1,6 @@
-r"""Regular expressions as Sigma means them (Python's `re.search`), spelt for RE2.
+r"""Translates Sigma regular expressions (Python's `re.search` semantics) to RE2.
 
-The two syntaxes agree but for a few spellings that mean different things, or nothing, in RE2; those are
-rewritten here, token by token:
+The constructs that differ are rewritten token by token:
 
 ==========================  ==================================================================================
 ``$``                       also before a line break at the very end; RE2's is the very end alone
@@ -13,8 +12,8 @@ rewritten here, token by token:
 ``(?#...)``                 a comment, left out
 ==========================  ==================================================================================
 
-What only backtracking can do (back-references, look-around, atomic groups) RE2 refuses, and so the rule
-is refused. ``\b`` knows ASCII's word characters only: RE2 has no other.
+RE2 does not support back-references, look-around or atomic groups, so rules that use them are rejected. Its
+``\b`` recognises only ASCII word characters.
 """
 
 from __future__ import annotations
@@ -71,7 +70,7 @@ def to_re2(pattern: str, multiline: bool = False) -> str:
 
 
 class _Translator:
-    """One walk over a pattern."""
+    """Translates one pattern in a single pass."""
 
     def __init__(self, pattern: str, multiline: bool) -> None:
         self.pattern = pattern
@@ -98,7 +97,7 @@ class _Translator:
         return "".join(self.out)
 
     def take(self, size: int, spelt: str) -> None:
-        """Go on by `size` characters, which are spelt so."""
+        """Consume `size` characters and emit their translation."""
         self.at += size
         self.out.append(spelt)
 

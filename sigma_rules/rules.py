@@ -55,7 +55,7 @@ class Rule:
     clause_count: int | None
 
     def metadata(self) -> dict[str, Any]:
-        """Return what a subscription to the rule says of itself."""
+        """Return the metadata to store with the rule's subscription."""
         return {
             "title": self.title,
             "level": self.level,
@@ -88,7 +88,7 @@ class Unloaded:
 
 @dataclass(frozen=True, slots=True)
 class RuleSet:
-    """What became of every document, in the order of the files.
+    """The outcome of loading each document, in file order.
 
     Attributes
     ----------
@@ -141,7 +141,7 @@ def load_rules(
 
 
 class _RuleLoader:
-    """One reading of rules: what has become of the documents so far."""
+    """Sorts documents into loaded, rejected and not applicable rules."""
 
     def __init__(self, logsources: LogSources, limits: Limits) -> None:
         self.logsources = logsources
@@ -167,7 +167,7 @@ class _RuleLoader:
             self.refuse(document, f"the parser refuses it: {error}")
         except RecursionError:
             self.refuse(document, "it is nested too deeply for the parser")
-        except Exception as error:  # whatever the parser trips over costs this document alone
+        except Exception as error:  # a parser failure rejects only this document
             self.refuse(document, f"the parser fails on it: {type(error).__name__}: {error}")
 
     def take_rule(self, document: Document, body: dict[str, Any]) -> None:

@@ -1,12 +1,11 @@
-"""From an atom to its canonical predicate: the meaning of each operator, decided in one place.
+"""Converts atoms to canonical predicates, defining each operator's meaning in one place.
 
-`canonical_literal` brings the constants of one atom to the attribute's domain and says the atom with the few
-kinds of `pubsub_cluster.language.predicate`. An atom that can never hold becomes None; an atom that would
-always hold does not exist, because every atom but ``not exists`` is false on a missing attribute, and
-``not exists`` is the one atom that becomes a negated predicate.
+`canonical_literal` converts an atom's constants to the attribute's domain and expresses it as one of the
+kinds in `language.predicate`. An unsatisfiable atom becomes None. No atom is always true: all are false on a
+missing attribute except ``not exists``, which becomes a negated predicate.
 
-Ranges are brought to one spelling, so that equal ranges are equal predicates: infinities that exclude nothing
-become unbounded ends, and over domains whose values are whole numbers the ends are whole and closed.
+Ranges are normalised so that equal ranges compare equal. Bounds that exclude nothing are removed, and integer
+domains get closed integer bounds.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ class Literal(NamedTuple):
 
 
 def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
-    """Return what an atom says about canonical values; None when it can never hold.
+    """Return an atom's canonical literal, or None if it is unsatisfiable.
 
     Parameters
     ----------
@@ -105,7 +104,7 @@ def _typed(constant: Any, attribute: Attribute | None) -> TypedConstant:
         return NUMBER, _plain_number(value)
     if kind is bool:
         return BOOLEAN, value
-    checked_constant(value)  # says what is wrong
+    checked_constant(value)  # raises the specific error
     raise AssertionError(f"not a canonical constant: {value!r}")
 
 
@@ -230,7 +229,7 @@ _MEANINGS: Final[dict[Operator, Callable[[str, Atom, Attribute | None], Literal 
 def _range(
     name: str, kind: ValueKind, attribute: Attribute | None, lo: Any, hi: Any, lo_open: bool, hi_open: bool
 ) -> Literal | None:
-    """Return a range in its one spelling; None when it is empty. An end that is None is unbounded."""
+    """Return a normalised range, or None if it is empty. A bound of None is unbounded."""
     least, greatest = (b"", None) if kind is TEXT else (-math.inf, math.inf)
     if attribute is not None and attribute.domain in _WHOLE_DOMAINS:
         count = attribute.value_count
@@ -243,7 +242,7 @@ def _range(
     if hi is not None and (lo > hi or (lo == hi and (lo_open or hi_open))):
         return None
     if lo != hi:
-        # Ends that exclude nothing are not ends; those of one point are what makes it one.
+        # Drop bounds that exclude nothing; a single point keeps both.
         lo = None if lo == least and not lo_open else lo
         hi = None if hi == greatest and not hi_open else hi
     return Literal(Predicate(RANGE, name, kind, lo, hi, lo_open, hi_open))
@@ -285,7 +284,7 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
     if operator is Operator.PREFIX and not atom.ignore_case:
         _, prefix = _typed(atom.value, None)
         assert isinstance(prefix, bytes)
-        # The last byte of UTF-8 is never 255, so the first text after all that start so is one byte away.
+        # UTF-8 never contains byte 255, so incrementing the last byte gives the exclusive upper bound.
         after = prefix[:-1] + bytes((prefix[-1] + 1,))
         return Literal(Predicate(RANGE, name, TEXT, prefix, after, False, True))
     if operator is Operator.IN or operator is Operator.NOT_IN:
@@ -332,9 +331,9 @@ def _check_order(atom: Atom, constant: Any, attribute: Attribute | None) -> None
 
 
 def _check_comparable(atom: Atom, left: Attribute | None, right: Attribute | None) -> None:
-    """Refuse a comparison of attributes whose canonical values do not mean the same thing.
+    """Reject a comparison of attributes with incompatible domains.
 
-    Timestamps, ranks and numbers of tree nodes are numbers only inside; they compare with their like alone.
+    Timestamps, enum ranks and tree nodes are stored as numbers, but compare only within their own domain.
     """
     if left is None and right is None:
         return

@@ -1,8 +1,7 @@
-"""A normal form as an expression again, over canonical values and without a schema.
+"""Converts a normal form back to a schema-free expression over canonical values.
 
-Domains are gone in a normal form: instants, ranks and nodes of trees are numbers. The expression says the
-same of canonical values (`RawBatch`) as the form does, so that whoever takes expressions, a matcher of the
-papers say, can be given what a catalogue keeps.
+Timestamps, enum ranks and tree nodes appear as numbers, as they do in a `RawBatch`. This lets matchers that
+take expressions, such as those in `algorithms`, load a catalogue.
 """
 
 from __future__ import annotations

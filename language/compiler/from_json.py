@@ -1,10 +1,8 @@
-"""From the JSON form straight to the normal form, in one walk that remembers predicates.
+"""Compiles the JSON form to a normal form in one pass, caching predicates.
 
-Catalogues say the same few things over and over: of the predicates of 200,000 flight alerts only a few
-thousand differ. The compiler keeps what each plain predicate became, so that a repeated one costs a
-look-up, and makes no tree. Whatever is unusual, a limit that is near, an odd shape, anything that is an
-error, goes the long way through `expression_from_json` and `normalise`, which alone decide what is right
-and what is said; the short way must give what they give or give up.
+Predicates repeat heavily: 200,000 flight alerts have only a few thousand distinct ones. This fast path looks
+them up and builds no tree. Unusual shapes, inputs near a limit and all errors fall back to
+`expression_from_json` and `normalise`, which define the result and the error messages.
 """
 
 from __future__ import annotations
@@ -35,17 +33,11 @@ _Key: TypeAlias = tuple[str, str, type, Any]
 
 
 class _Fallback(Exception):
-    """Take the long way."""
+    """Raised to leave the fast path."""
 
 
 class JsonCompiler:
-    """Compiles JSON expressions under one schema and its limits; not for several threads.
-
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    """
+    """Compiles JSON expressions for one schema and set of limits. Not thread-safe."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self._schema = schema

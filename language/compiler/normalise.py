@@ -1,16 +1,15 @@
-"""From an expression to its normal form: literals over canonical predicates, as clauses or as a program.
+"""Converts an expression to its normal form: DNF clauses or a Boolean program over canonical predicates.
 
-Negations are pushed down to the predicates by De Morgan's laws, which are exact here because truth has two
-values: a predicate on a missing attribute is false, so its negation is true. A negated predicate stays a
-negated literal; it is never rewritten to the opposite operator, which would be false on a missing attribute.
+De Morgan's laws push negations down to the predicates. They are exact because the logic is two-valued: a
+predicate on a missing attribute is false, and its negation true. For the same reason, a negated predicate is
+never rewritten to the opposite operator.
 
-On the way up constants are folded, nested connectives of one sort are merged, repeats dropped, and a
-predicate beside its own negation decides its connective. Different predicates of one attribute are left
-alone: with several values each may be true by another value. Only where the schema declares an attribute
-unique are the ranges of a clause intersected.
+Simplification folds constants, flattens nested connectives, removes duplicates and resolves complementary
+literals. Ranges on one attribute are intersected only if it is declared unique; otherwise a different value
+could satisfy each.
 
-Clauses are counted before they are made (sums of products), so that an expression whose disjunctive form
-would be large costs no more than its own size; beyond the limit it becomes a postfix program.
+The size of the DNF is computed before expansion. Beyond the limit the expression becomes a postfix program,
+which avoids exponential growth.
 """
 
 from __future__ import annotations

@@ -1,19 +1,17 @@
-"""Conjunctions of predicates that were spelt before: from JSON or text to numbers, without making a tree.
+"""Fast path for conjunctions: maps the source bytes of each predicate to a number, without a tree.
 
-Most subscriptions are conjunctions of a few plain predicates, and of these only some thousand differ. A
-vocabulary remembers what each predicate became by the very bytes that spell it:
+Most subscriptions are conjunctions of a few simple predicates, of which only a few thousand are distinct. A
+vocabulary caches each predicate under its exact source text, its *spelling*::
 
     {"and":[{"attr":"a0","op":"=","value":30},{"attr":"a1","op":"<","value":14}]}
              ------------------------------    ------------------------------      two spellings
 
-The text is cut at ``},{`` and the pieces are looked up. A cut in the wrong place does no harm: a piece is in
-the vocabulary only if it was read, in braces, as one predicate, and pieces that were make up exactly the
-conjunction of these predicates. Whatever else there is (other connectives, repeats, constants that need a
-tag, predicates that can never hold, all that is wrong) is left to
-`pubsub_cluster.language.compiler.from_json`.
+The input is split at ``},{`` and each piece is looked up. A wrong split is harmless, because a piece is
+cached only after it has parsed as a whole predicate. Other connectives, duplicates, tagged constants,
+unsatisfiable predicates and errors are left to `from_json`.
 
-The text form is cut at `` AND `` in the same way. If a piece is unknown,
-`pubsub_cluster.language.compiler.from_text` cuts the text properly and reads the new predicates.
+The text form is split at `` AND `` in the same way. If a piece is unknown, `from_text` splits the text
+properly and compiles the new predicates.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 SPELLINGS_MAX = 65_536
 SPELLING_SIZE_BYTES_MAX = 256
 UNNUMBERED: Final = -1
-# As encoders write it: without blanks, and with them as Python's own does.
+# Compact JSON, and the spacing of `json.dumps`.
 _STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
 _END: Final = b"}]}"
 
@@ -59,9 +57,9 @@ class Vocabulary:
         self._numberer: object = None
 
     def literals(self, numberer: object) -> list[int]:
-        """Return the numbers that `numberer` has given the predicates; `UNNUMBERED` where it has none yet.
+        """Return the number that `numberer` assigned to each predicate, or `UNNUMBERED`.
 
-        The list is the numberer's to fill in; it is kept for the last one who asked.
+        The caller fills in the list. It is cached for the most recent `numberer` only.
         """
         if numberer is not self._numberer:
             self._literals, self._numberer = [], numberer
@@ -71,7 +69,7 @@ class Vocabulary:
         return self._literals
 
     def forget_literals(self) -> None:
-        """Forget the numbers: their giver has taken some back."""
+        """Invalidate the cached numbers after a rollback."""
         self._numberer = None
 
 
@@ -89,19 +87,13 @@ class Conjunction(msgspec.Struct, frozen=True, gc=False):
     numbers: list[int]
 
     def normal_form(self) -> NormalForm:
-        """Return the same as every other expression is given."""
+        """Return the equivalent `NormalForm`."""
         predicates = tuple([self.vocabulary.predicates[number] for number in self.numbers])
         return NormalForm(predicates, (tuple(range(0, 2 * len(predicates), 2)),))
 
 
 class ConjunctionCompiler:
-    """Reads conjunctions under one schema and its limits; not for several threads.
-
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    """
+    """Compiles simple conjunctions for one schema and set of limits. Not thread-safe."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self._schema = schema
@@ -112,7 +104,7 @@ class ConjunctionCompiler:
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
 
     def read(self, data: bytes) -> Conjunction | None:
-        """Return what an expression means if it is a conjunction of known kind; None: find out the long way.
+        """Compile a simple conjunction; return None if the general compiler is needed.
 
         Parameters
         ----------
@@ -167,7 +159,7 @@ class ConjunctionCompiler:
         if len(self._vocabulary.by_spelling) + len(pieces) > SPELLINGS_MAX:
             if len(pieces) > SPELLINGS_MAX:
                 return None
-            self._vocabulary = Vocabulary()  # those that have numbers of the old one keep it
+            self._vocabulary = Vocabulary()  # existing conjunctions keep the old one alive
         vocabulary = self._vocabulary
         numbers = []
         for piece in pieces:

@@ -1,9 +1,8 @@
-"""Why an expression holds on an event, or does not: the truth of every node, and what was seen there.
+"""Explains why an expression does or does not match an event.
 
-The truth of a predicate is that of the naive matcher, so an explanation is independent of the engine that
-it may be asked about. *Misses* is the least number of predicates that would have to come out otherwise for
-the whole to hold: 0 when it holds, and the measure by which `nearest` ranks. A predicate that occurs twice
-counts twice.
+Predicates are evaluated by the naive matcher, independently of the engine. *Misses* is the minimum number of
+predicates whose result must change for the expression to match; `nearest` ranks by it. A predicate that
+occurs twice counts twice.
 """
 
 from __future__ import annotations
@@ -78,7 +77,7 @@ def explain(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEM
 
 
 _NEVER = 1 << 40
-"""Where no change helps: of an empty disjunction, or to make an empty conjunction fail."""
+"""The distance when no change helps: making an empty OR true or an empty AND false."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +114,7 @@ def nearest(
         elif misses and misses < -best[0][0]:
             heapq.heapreplace(best, (-misses, -number, name, expression))
         if len(best) == count and best[0][0] == -1:
-            break  # nearer than by one predicate is none
+            break  # no miss is closer than one predicate
     best.sort(key=lambda entry: (-entry[0], -entry[1]))
     return [NearMiss(name, explain(expression, values, schema)) for _, _, name, expression in best]
 
@@ -136,7 +135,7 @@ def _miss_count(node: Expression, values: Values, schema: Schema, to: bool) -> i
 
 
 def missed_predicates(explained: Explained) -> list[Explained]:
-    """Return the predicates that would have to come out otherwise, one cheapest choice of them."""
+    """Return a smallest set of predicates whose results must change for a match."""
     return _changes(explained, to=True)
 
 

@@ -1,12 +1,10 @@
-"""The reference matcher: `docs/semantics.md`, rule by rule, and nothing else.
+"""The reference matcher: a direct implementation of `docs/semantics.md`.
 
-Every engine must agree with this one. It works on the expression tree itself, knows no normal form, no
-canonical predicate and no index, and looks at every subscription for every event. Each atom becomes one small
-function of the event's values, with its constants brought to the attribute's domain once; that is all the
-cleverness there is.
+Every engine must agree with it. It evaluates each subscription's tree for each event, without normal forms or
+an index. Its only optimisation is to compile each atom to a closure once.
 
-Rules that are easy to get wrong, and where they are here: a missing attribute makes an atom false (`_some`);
-an atom holds if one value satisfies it (`_some`); kinds never mix, and a boolean is no number (`_KIND_OF`).
+Rules that are easy to get wrong: an atom is false on a missing attribute and true if any value satisfies it
+(`_some`); values of different kinds never compare, and a boolean is not a number (`_KIND_OF`).
 """
 
 from __future__ import annotations
@@ -257,7 +255,7 @@ def _check_comparable(atom: Atom, left: Attribute | None, right: Attribute | Non
 
 
 def _family(declared: Attribute | None) -> tuple[Any, ...] | None:
-    """What a declared attribute compares with: one element for values that are what they are."""
+    """Return a key shared by comparable domains; it has one element if values need no conversion."""
     if declared is None:
         return None
     if declared.domain in (DomainKind.INTEGER, DomainKind.FLOAT):

@@ -1,7 +1,7 @@
-"""The reference of retained events: `docs/semantics.md`, "Retained events", and nothing else.
+"""The reference implementation of "Retained events" in `docs/semantics.md`.
 
-`NaiveRetained` wraps a `NaiveMatcher`: batches that have an end of validity are remembered, and a new
-subscription is tried against every one of their events.
+`NaiveRetained` wraps a `NaiveMatcher`, keeps events published with `valid_until`, and tests each new
+subscription against all of them.
 """
 
 from __future__ import annotations

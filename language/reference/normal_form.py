@@ -1,7 +1,7 @@
-"""What a normal form means, in plain Python: the oracle for everything that makes, stores or matches them.
+"""Evaluates normal forms in plain Python.
 
-Kernels, layouts and the delta are judged by it, in tests and by a running cluster (`tuner.self_check`), so it
-shares nothing with them but the text operators.
+Tests and the tuner's self-check use this as the oracle for kernels, layouts and the delta, so it shares only
+the string operators with them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""One declared attribute: what its values and constants must be, and their canonical form.
+"""Attribute declarations, and the conversion of values and constants to canonical form.
 
-Canonical values are what predicates compare (`pubsub_cluster.language.predicate`): timestamps are int
-microseconds since the epoch, enumerated values their rank in the declared list, hierarchical values their
-number in a pre-order walk of the tree, so that a node and its descendants are one closed interval.
-Nothing here coerces: a boolean is never a number, and a text that spells a number stays a text.
+Timestamps become microseconds since the epoch, and enumerated values their rank. Hierarchical values become
+pre-order numbers, so that a subtree is one closed interval. Types are never coerced: booleans and numeric
+strings are not numbers.
 """
 
 from __future__ import annotations
@@ -139,7 +138,7 @@ class Attribute:
 
     @property
     def texts(self) -> tuple[str, ...]:
-        """Texts that an enumerated or hierarchical attribute takes, ancestors included; none of others."""
+        """The allowed strings of an enumerated or hierarchical attribute, with ancestors; else empty."""
         return tuple(self._number)
 
     def canonical_value(self, value: Any) -> bool | int | float | str:
@@ -214,7 +213,7 @@ class Attribute:
 
 @dataclass(frozen=True, slots=True)
 class Domain:
-    """A domain with a name of its own, that attributes are declared to be of.
+    """A named domain that attribute declarations can refer to.
 
     Attributes
     ----------

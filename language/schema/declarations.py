@@ -1,8 +1,4 @@
-"""Reading declarations: the parts that know nothing of attributes.
-
-Members of JSON objects are checked strictly, and every error says whose declaration it is about and, where
-one is near, which name may have been meant. A declared tree of paths is numbered here in pre-order.
-"""
+"""Helpers for schema declarations: strict key checks, spelling suggestions and tree numbering."""
 
 from __future__ import annotations
 

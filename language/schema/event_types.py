@@ -1,14 +1,13 @@
-"""Event types, and whether an event is what the types that it says it is of ask for.
+"""Event types and the validation of events against them.
 
-An event says its types in the attribute `EVENT_TYPE`, one or several. A type lists attributes, each mandatory
-or optional and unique or multiple. What an event of several types must be is their *view*: the union of their
-lists, where mandatory prevails over optional and multiple over unique. An event is valid when it says a type,
-has every mandatory attribute of the view, one value at most where the view says unique, and no attribute that
-the view does not have. Source: LESUB, event model; `docs/semantics.md`, event types.
+An event lists its types in the attribute `EVENT_TYPE`. A type lists attributes, each mandatory or optional,
+and unique or multiple. The *view* of several types is the union of their attributes, where mandatory
+overrides optional and multiple overrides unique. A valid event has at least one type, all mandatory
+attributes, at most one value for each unique attribute, and no attribute outside the view. Source: LESUB,
+event model; `docs/semantics.md`, event types.
 
-`EventTypes.check` judges one event by the numbers of its values. `checked_batch` judges the events of a
-decoded batch, those of the same types together and by array operations, and asks `check` about the few that
-are not valid: it alone knows what to say.
+`EventTypes.check` validates one event. `checked_batch` validates a batch with array operations and calls
+`check` only to get the errors of invalid events.
 """
 
 from __future__ import annotations
@@ -84,7 +83,7 @@ class EventType:
 
 
 class View(NamedTuple):
-    """What the events of a set of types are: the union of the types' attributes.
+    """The union of the attributes of a set of event types.
 
     Attributes
     ----------
@@ -282,7 +281,7 @@ def _value_counts(entries: AttributeEntries, event_count: int) -> npt.NDArray[np
 
 
 def _types_of_events(raw: RawBatch) -> list[tuple[str, ...]]:
-    """Return the types that each event says, each once, in order; none for most refused events."""
+    """Return each event's distinct types in order; empty for most rejected events."""
     found: list[tuple[str, ...]] = [()] * raw.event_count
     texts = raw.attributes.get(EVENT_TYPE, AttributeEntries()).texts
     if texts is None:

@@ -1,13 +1,12 @@
-"""The four rules by which publishers extend a schema with event types.
+"""The four ways to extend a typed schema.
 
-A rule adds a domain, adds an attribute, extends an event type by an optional attribute, or adds an event
-type. Nothing is ever taken away or made stricter, so every event that was valid stays valid, every
-subscription means what it meant, and two publishers cannot bring about a contradiction; redundancy (two names
-for one domain) they can. What conflicts with what is declared is refused and changes nothing. Source: LESUB,
-integration model; `docs/semantics.md`, event types.
+An extension adds a domain, an attribute, an event type, or an optional attribute of a type. None removes or
+tightens anything, so valid events stay valid and subscriptions keep their meaning. Publishers can create
+redundant declarations but not contradictory ones: a conflict is rejected. Source: LESUB, integration model;
+`docs/semantics.md`, event types.
 
-Only schemas with types are extended: elsewhere events may have undeclared attributes of any kind, and
-declaring one, or the first type, would refuse events that are valid.
+An untyped schema cannot be extended. Its events may have undeclared attributes of any kind, which a new
+declaration could make invalid.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from pubsub_cluster.language.schema.model import Schema
 from pubsub_cluster.language.values import check_name
 
 SCHEMA_SIZE_BYTES_MAX: Final = 1 << 20
-"""Bytes of an extended schema as JSON: every greeting has it."""
+"""Maximum JSON size of an extended schema, which is sent in every ``hello`` reply."""
 
 
 def add_domain(schema: Schema, domain: Domain) -> Schema:

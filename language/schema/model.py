@@ -1,11 +1,8 @@
-"""Declared attributes and event types: what subscriptions may say and what events may be.
+"""The schema: declared attributes, named domains and event types.
 
-Declaring attributes is optional; an undeclared attribute takes values of any kind. A declaration buys
-three things: mistakes are refused when a subscription is made, text becomes comparable (timestamps,
-declared orders, trees of paths), and `unique` lets engines combine predicates of one attribute
-(`pubsub_cluster.language.schema.attribute`). Event types (`pubsub_cluster.language.schema.event_types`) say
-besides which attributes an event must have and may have; `pubsub_cluster.language.schema.extensions` extends
-a schema by them.
+Declarations are optional; an undeclared attribute accepts any value. Declaring one catches mistakes at
+subscribe time, enables timestamps, ordered enumerations and hierarchies, and with `unique` lets engines
+combine predicates. See `attribute`, `event_types` and `extensions`.
 """
 
 from __future__ import annotations
@@ -43,20 +40,20 @@ def _declarations(attributes: Any) -> tuple[Attribute, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """The declared attributes.
+    """Declarations that subscriptions and events are validated against.
 
     Attributes
     ----------
     attributes : tuple of Attribute
     closed : bool
-        Refuse attributes that are not declared, in subscriptions and in events.
+        Reject undeclared attributes in subscriptions and events.
     domains : tuple of Domain
-        Domains with names, that attributes may be declared by.
-    types : EventTypes or None
-        With types, and be they none yet, every event says its types and is checked against them, the schema
-        is closed, and `event_type` is declared. A tuple of `EventType` is taken as well. None: no types.
+        Named domains.
+    types : EventTypes, tuple of EventType, or None
+        If set, even to an empty tuple, the schema is closed and every event must list its types in
+        `event_type` and conform to them.
     has_unique : bool
-        Whether some attribute is declared unique.
+        Whether any attribute is declared unique.
     """
 
     attributes: tuple[Attribute, ...] = ()
@@ -81,7 +78,7 @@ class Schema:
         object.__setattr__(self, "has_unique", any(attribute.unique for attribute in self.attributes))
 
     def _take_types(self, types: Any) -> None:
-        """Be typed: closed, with `event_type` among the attributes."""
+        """Set the event types, close the schema and declare `event_type`."""
         found = types if isinstance(types, EventTypes) else EventTypes(tuple(types))
         said = [each for each in self.attributes if each.name == EVENT_TYPE]
         if not said:
@@ -121,7 +118,7 @@ class Schema:
         return self._by_name.get(name)
 
     def resolve(self, name: str) -> Attribute | None:
-        """Return the declaration of `name`, or None where undeclared attributes are welcome.
+        """Return the declaration of `name`, or None if it is undeclared in an open schema.
 
         Raises
         ------

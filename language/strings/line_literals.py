@@ -1,15 +1,12 @@
-"""Which JSON lines may hold a text that a predicate on any attribute looks for: a sieve before decoding.
+r"""A literal prefilter on raw JSON lines for ANY ATTRIBUTE predicates.
 
-A predicate on any attribute holds only where its literal occurs in some value of the event, so the literal,
-or a run of it that JSON writes as it is, occurs in the line. One regular expression over the raw bytes
-finds all of them, in time linear in the line. It may let a line pass that no predicate holds on, never the
-opposite:
+Such a predicate can hold only if its literal occurs in the line. One linear-time regular expression searches
+for all literals before decoding. False positives are possible, false negatives are not:
 
-- Of a literal the longest run is taken whose characters need no escape and are no wildcard. Case is
-  ignored, by RE2's folding, which takes every character to the same ASCII letter as `values.fold` does.
-- JSON may write such a character as ``\\u0041``: a line with one of these escapes passes.
-- An integer's text is in the line as it is; a float's need not be, so a literal that could be a part of one
-  makes the sieve useless.
+- Each literal contributes its longest run without wildcards or characters that JSON escapes. The search
+  ignores case; RE2 folds to the same ASCII letters as `values.fold`.
+- JSON may escape any character, as in ``\u0041``, so lines with such escapes pass.
+- A float may be written differently in the line, so a literal that could be part of one disables the filter.
 """
 
 from __future__ import annotations
@@ -36,17 +33,9 @@ LineTest = Callable[[bytes], bool]
 
 
 def compile_line_filter(atoms: Iterable[Atom]) -> LineTest | None:
-    """Return a test that is true for every JSON line on whose event one of the predicates may hold.
+    """Return a filter that passes every JSON line that one of the ANY ATTRIBUTE atoms may match.
 
-    Parameters
-    ----------
-    atoms : iterable of Atom
-        On any attribute.
-
-    Returns
-    -------
-    callable of bytes to bool, or None
-        None where nothing can be told from the line: a regular expression, or a literal without a plain run.
+    Returns None if an atom has no usable literal, as with a regular expression.
     """
     needed = _runs(atoms)
     if needed is None:

@@ -1,11 +1,9 @@
-"""Tests of one text: each text predicate becomes a plain function from str to bool.
+"""Compiles string predicates to Python functions that run in time linear in the input.
 
-Every test takes time linear in the text. `like` is cut at its stars into pieces that are searched from
-left to right (the earliest place for a piece is always the best one); a run of `*` and `?` is a least number
-of characters. A piece with `?` among its characters takes up to `LIKE_SEGMENT_MAX` steps for each character
-of a text, so a longer one is refused. `matches` is RE2 and nothing else: no exponential patterns, and a
-compiled size of at most `PATTERN_STEPS_MAX`: what a character of a text costs at worst.
-With `ignore_case` patterns are folded once, here, and the text on each call; RE2 folds by itself.
+A `like` pattern is split at its stars, and the segments are searched from left to right; the earliest
+occurrence is always the best. A segment with `?` inside costs up to its length per input character, so it is
+limited to `LIKE_SEGMENT_MAX`. `matches` uses RE2, with at most `PATTERN_STEPS_MAX` instructions. With
+`ignore_case`, the pattern is folded once and the input on each call; RE2 does its own folding.
 """
 
 from __future__ import annotations
@@ -70,7 +68,7 @@ def compile_text(predicate: Predicate) -> TextTest:
         }
         if operator in ("in", "="):
             return compile_member(texts, ignore_case)
-        # A text differs from a constant of another kind by kind alone, which is no difference: never true.
+        # Values of different kinds never compare, so `not in` with a non-string member is false.
         return compile_not_member(texts, ignore_case) if only_texts else lambda text: False
     return compile_operator(operator, patterns[0], ignore_case)
 
@@ -247,7 +245,7 @@ def _like_without_star(piece: list[object]) -> TextTest:
 
 
 class _Segment(NamedTuple):
-    """What stands between two stars: at least `gap` characters, then a text or a pattern of `size`."""
+    """The part between two stars: skip at least `gap` characters, then find `needle` of length `size`."""
 
     gap: int
     needle: str | re.Pattern[str]
@@ -255,7 +253,7 @@ class _Segment(NamedTuple):
 
 
 class _Like(NamedTuple):
-    """A pattern with stars; a run of stars and question marks is a least number of characters."""
+    """A parsed pattern with stars; each run of wildcards becomes a minimum gap."""
 
     head: list[object]
     segments: list[_Segment]
@@ -360,9 +358,9 @@ def _re2_options(ignore_case: bool) -> Any:
 
 
 def _steps(compiled: Any, pattern: str, ignore_case: bool) -> int:
-    """Return the steps of a pattern, a class of characters being one.
+    """Count a pattern's instructions, with one for each character class.
 
-    In UTF-8 a class of letters takes hundreds, at one of which a match is at a time; in Latin-1 it is one.
+    A UTF-8 class compiles to hundreds, of which only one is active at a time, so count in Latin-1.
     """
     steps: int = compiled.programsize
     if steps <= PATTERN_STEPS_MAX:

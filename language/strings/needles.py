@@ -1,13 +1,12 @@
-"""What must be found in a text before a text predicate can hold: its needles.
+"""Extracts *needles*: literals that a string must contain for a predicate to hold.
 
-All needles of all predicates of an attribute are searched in one pass (`workers.strings.search`). A predicate
-is either *decided* by its needles (`contains`, `prefix`, `suffix`, `=`, `in`) or only *prompted* by them
-(`like`, `matches`, texts beyond `NEEDLE_LENGTH_MAX`): then its own test has the last word, on the few texts
-that have the needle. What has no needle is tested on every text; what every text satisfies is told apart too.
+All needles of an attribute are searched in one pass (`workers.strings.search`). A hit decides `contains`,
+`prefix`, `suffix`, `=` and `in`. For `like`, `matches` and literals longer than `NEEDLE_LENGTH_MAX`, it only
+selects candidates for the full test. Predicates without a needle are tested on every string, unless they
+always hold.
 
-A needle is bytes of UTF-8, between `TEXT_START` and `TEXT_STOP` where it is bound to an end of the text:
-bytes that UTF-8 does not have, so one search serves all. Needles of predicates that ignore case are folded
-and searched in the folded text.
+Needles are UTF-8, anchored by `TEXT_START` and `TEXT_STOP`, which never occur in UTF-8. Case-insensitive
+needles are folded and searched in the folded string.
 """
 
 from __future__ import annotations
@@ -23,13 +22,15 @@ TEXT_START = b"\xfe"
 TEXT_STOP = b"\xff"
 
 NEEDLE_LENGTH_MAX = 256
-"""Characters of a needle, which takes some 40 times its size. A longer text is prompted by its last ones:
-paths and addresses differ at their ends."""
+"""Maximum characters in a needle, whose automaton takes about 40 times its size.
+
+Longer literals use their suffix, because paths and addresses differ at the end.
+"""
 
 _QUANTIFIER = re.compile(r"\{(\d+)(,\d*)?\}")
 _ENDS_GROUP_FLAGS = re.compile(r"\(\?[a-zA-Z-]*[:)]|\(\?P?<[^>]*>|\(")
 _SINGLE_ESCAPES = frozenset("aAbBdDfnrsStvwWz")
-"""Letters that with their backslash are one place, or none, of a text; others may take what follows along."""
+"""Escapes that match at most one character and take no argument."""
 
 
 class Needles(NamedTuple):

@@ -14,8 +14,8 @@ A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``
 ``{"$int": "9007199254740993"}``, ``{"$str": [["ab", 3]]}`` (repeated pieces), and in place of a list
 ``{"$seq": {"from": 0, "count": 3, "step": 2}}``. Writing uses `$float` for infinities and no other tag.
 
-The reader is on the path of every subscription: the usual atom (attribute, operator, one plain constant) is
-recognised by a few dictionary look-ups; everything else takes the slow path, which has all the explanations.
+An atom with one untagged constant takes a fast path. Everything else takes the general path, which produces
+the error messages.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from pubsub_cluster.language.syntax.wellformed import (
 
 _OPERATORS: Final = {operator.value: operator for operator in Operator}
 _COMPARISONS: Final = {operator.value: operator for operator in COMPARISONS}
-# Operators that take one constant, by the constant's type: the fast path's whole knowledge.
+# The fast path's operators, by the type of their single constant.
 _PLAIN_OPERATORS: Final[dict[type, dict[str, Operator]]] = {
     str: {operator.value: operator for operator in COMPARISONS | WITH_TEXT},
     int: _COMPARISONS,
@@ -111,7 +111,7 @@ def expression_to_json(expression: Expression) -> dict[str, Any]:
 
 
 class _Reader:
-    """One reading of one expression; counts its nodes."""
+    """Parses one JSON expression and counts its nodes."""
 
     __slots__ = ("limits", "name_size_max", "node_count", "string_size_max")
 
@@ -167,7 +167,7 @@ class _Reader:
         return Atom(name, operator, value) if fits else None
 
     def atom(self, obj: dict[str, Any]) -> Atom:
-        """Read any atom, with all explanations."""
+        """Parse any atom, with full validation."""
         operator = _operator(obj["op"])
         attribute = self.attribute(obj, operator)
         if operator in WITHOUT_CONSTANT:

@@ -29,7 +29,7 @@ ConstantLike: TypeAlias = Constant | datetime
 
 
 class Condition:
-    """An expression with operators.
+    """An expression that can be combined with ``&``, ``|`` and ``~``.
 
     Attributes
     ----------
@@ -133,11 +133,11 @@ class NamedAttribute(AnyAttribute):
     __hash__ = None  # type: ignore[assignment]  # equality makes conditions, so it cannot find keys
 
     def equals(self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False) -> Condition:
-        """As ``==``, on request without regard to case."""
+        """Like ``==``, optionally ignoring case."""
         return self._compare(Operator.EQ, value, ignore_case)
 
     def not_equals(self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False) -> Condition:
-        """As ``!=``, on request without regard to case."""
+        """Like ``!=``, optionally ignoring case."""
         return self._compare(Operator.NE, value, ignore_case)
 
     def is_in(self, values: Iterable[ConstantLike], *, ignore_case: bool = False) -> Condition:
@@ -160,7 +160,7 @@ class NamedAttribute(AnyAttribute):
         return _checked(Atom(self._name, Operator.EXISTS))
 
     def not_exists(self) -> Condition:
-        """The event has not the attribute."""
+        """The event lacks the attribute."""
         return _checked(Atom(self._name, Operator.NOT_EXISTS))
 
     def under(self, path: str) -> Condition:
@@ -180,12 +180,9 @@ any_attribute = AnyAttribute()
 
 
 def attr(name: str) -> NamedAttribute:
-    """Return the attribute `name`, to make conditions with.
+    """Refer to an attribute, to build conditions such as ``attr("price") > 10``.
 
-    Raises
-    ------
-    ExpressionError
-        The first condition made with a name that is empty or no text raises it.
+    An invalid name raises `ExpressionError` when the first condition is built.
     """
     return NamedAttribute(name)
 
@@ -233,7 +230,7 @@ def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:
 
 
 def _constant(value: Any) -> Any:
-    """Return a constant as the tree has it; `check_atom` refuses what is none."""
+    """Convert datetimes and NumPy scalars to constants; `check_atom` validates the result."""
     if isinstance(value, datetime):
         if value.utcoffset() is None:
             raise ExpressionError(

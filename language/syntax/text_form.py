@@ -98,7 +98,7 @@ def parse_text(text: str, schema: Schema | None = None, limits: Limits = DEFAULT
 
 
 class _Parser:
-    """One reading of one text: a cursor over its tokens, one method per rule of the grammar."""
+    """A recursive-descent parser with one method per grammar rule."""
 
     def __init__(self, text: str, schema: Schema, limits: Limits) -> None:
         self.text = text

@@ -1,7 +1,6 @@
-"""What a text that does not parse may have meant: advice for people who come from other languages.
+"""Suggestions for syntax errors, mostly for habits from other query languages.
 
-The parser says what it expected and where; this module looks at the tokens around that place and says what to
-write instead. Nothing here changes what parses. The JSON form asks here about its operators too.
+These only add advice to the errors of the text and JSON parsers; they do not change what parses.
 """
 
 from __future__ import annotations
@@ -75,7 +74,7 @@ def operator_hint(token: Token, keywords: Iterable[str]) -> str:
 
 
 def json_operator_hint(operator: object) -> str | None:
-    """Return the remedy for an operator of the JSON form that is none."""
+    """Suggest a replacement for an unknown JSON operator."""
     if not isinstance(operator, str):
         return None
     word = operator.strip().lower()

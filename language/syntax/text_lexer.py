@@ -84,13 +84,7 @@ _INT_SIZE_MAX: Final = 20
 
 
 def tokens_of(text: str) -> list[Token]:
-    """Cut a text into tokens; the last one is of kind END.
-
-    Raises
-    ------
-    TextSyntaxError
-        A character, quote, escape or number that is none.
-    """
+    """Tokenise `text`, ending with an END token; raise `TextSyntaxError` on invalid input."""
     tokens: list[Token] = []
     position = 0
     while not tokens or tokens[-1].kind is not TokenKind.END:
@@ -116,7 +110,7 @@ def error_at(
 
 
 def check_unicode(text: str) -> None:
-    """Raise `TextSyntaxError` for a lone surrogate, as which an argument's bytes arrive that are no UTF-8."""
+    """Raise `TextSyntaxError` for a lone surrogate, such as from a non-UTF-8 command-line argument."""
     if utf8_size_bytes(text) < 0:
         position = next(at for at, char in enumerate(text) if "\ud800" <= char <= "\udfff")
         condition = "the expression is not valid Unicode: it contains a lone surrogate"

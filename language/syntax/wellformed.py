@@ -1,8 +1,7 @@
-"""What makes an expression tree well formed, without regard to a schema.
+"""Schema-independent validation of expression trees.
 
-The JSON, text and Python forms all build their atoms through these checks, so that one mistake has one
-answer: the right constants for each operator, 64-bit integers, no NaN, valid Unicode, real names, and the
-limits on nodes, nesting and string sizes. `pubsub_cluster.language.compiler.normalise` relies on them.
+The JSON, text and Python forms share these checks, so the same mistake gets the same error. They cover
+operand types, 64-bit integers, NaN, Unicode, names and size limits. The compiler relies on them.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
-"""A batch of events, from the publisher's values to flat arrays: the one door to its rooms.
+"""Encoding, validation and decoding of event batches.
 
-- `pubsub_cluster.protocol.batch.payload`: what a publisher sends, a header and a list of buffers.
-- `pubsub_cluster.protocol.batch.validation`: whether a payload from outside is what it says.
-- `pubsub_cluster.language.raw_batch`: what matching starts from, arrays per attribute.
-- `pubsub_cluster.protocol.batch.decode`: from a checked payload to these arrays.
-
-Everyone outside this folder imports from here.
+Start with `payload`, which encodes a batch as a header and buffers. `validation` checks a received payload,
+and `decode` turns it into the arrays of `language.raw_batch`.
 """
 
 from __future__ import annotations

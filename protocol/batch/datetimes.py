@@ -1,6 +1,6 @@
-"""Columns of ``datetime64``: microseconds since the epoch, whatever unit they have.
+"""Converts ``datetime64`` columns of any unit to microseconds since the epoch.
 
-NumPy's own conversion turns what 64 bits do not hold into some other instant, without a word.
+NumPy's own conversion overflows silently.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def timestamps_of(
     """
     unit, step = np.datetime_data(array.dtype)
     if unit in ("Y", "M"):
-        near = array.astype(np.int64).clip(-_YEARS_MAX, _YEARS_MAX)  # days of more would not be right either
+        near = array.astype(np.int64).clip(-_YEARS_MAX, _YEARS_MAX)  # so that days cannot overflow
         array, unit, step = near.astype(array.dtype).astype("datetime64[D]"), "D", 1
     if unit in _LONGER_US:
         counts, step_us = array.astype(np.int64), step * _LONGER_US[unit]
@@ -43,6 +43,6 @@ def timestamps_of(
         if (far & valid).any():
             exact = [array[at] if far[at] else count * step_us for at, count in enumerate(counts.tolist())]
             return [value if is_valid else None for value, is_valid in zip(exact, valid, strict=True)]
-    elif unit in _SHORTER_PER_US and step == 1:  # NumPy's own rounding steps over the smallest number
+    elif unit in _SHORTER_PER_US and step == 1:  # NumPy's rounding overflows near the minimum
         return np.floor_divide(array.astype(np.int64), _SHORTER_PER_US[unit])
     return array.astype("datetime64[us]").astype(np.int64)

@@ -1,7 +1,6 @@
-"""From a checked payload to what matching starts from, and back to one event as its publisher gave it.
+"""Decodes a validated payload to a `RawBatch`, or its events to JSON.
 
-An event that cannot be read, or is outside a limit or a declared domain, is refused by its index; all other
-events of the batch are decoded as if it were not there.
+An invalid event is rejected by index and does not affect the rest of the batch.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ def decode_some(
     schema: Schema = EMPTY_SCHEMA,
     limits: Limits = DEFAULT_LIMITS,
 ) -> RawBatch:
-    """Return arrays of some accepted events, with some attributes at least: what is needed is decoded.
+    """Decode selected accepted events, with at least the attributes in `names`.
 
     Parameters
     ----------
@@ -91,8 +90,8 @@ def events_as_json(
 ) -> list[bytes]:
     """Return accepted events as the publisher gave them, as JSON.
 
-    Infinities, which JSON cannot spell, become ``{"$float": "inf"}`` and ``{"$float": "-inf"}``. Whoever asks
-    for a few events of a batch again and again keeps its `column_views`.
+    Infinities become ``{"$float": "inf"}`` and ``{"$float": "-inf"}``. For repeated calls on one batch, pass
+    its `column_views` as `views`.
     """
     if header["format"] == "columns":
         views = column_views(header, buffers) if views is None else views
@@ -110,7 +109,7 @@ def events_as_json(
 
 
 def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[ColumnView]:
-    """Return the columns of a payload of columns; none of any other."""
+    """Return the columns of a columnar payload, or an empty list for other formats."""
     return list(split_columns(header, buffers)) if header["format"] == "columns" else []
 
 
@@ -135,7 +134,7 @@ def _values_of_event(view: ColumnView, event_idx: int) -> list[Any]:
 
 
 def _tag_infinities(value: Any) -> Any:
-    """Return `value` with infinities spelt as tagged objects; events that were accepted are not deep."""
+    """Replace infinities with tagged objects. Accepted events are shallow enough for recursion."""
     if isinstance(value, float):
         return {"$float": "inf" if value > 0 else "-inf"} if math.isinf(value) else value
     if isinstance(value, dict):

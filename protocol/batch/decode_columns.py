@@ -1,9 +1,8 @@
-"""From the columns of a payload to the arrays of a batch, without a Python object per value.
+"""Decodes a columnar payload without creating a Python object per value.
 
-A column is taken whole: its rows with a value are found, its values are brought to the declared domain by
-array operations, and the events that this refuses are noted. Refused events lose their rows in a last
-pass, so that no column has to know about another. Only declared texts that stand for numbers (timestamps,
-enumerated and hierarchical values) are looked at one by one, and converted once per distinct text.
+Each column is validated and converted with array operations. Rejected events are removed in a final pass,
+which keeps the columns independent. Only strings that map to numbers (timestamps, enumerated and hierarchical
+values) are handled individually, with one conversion per distinct string.
 """
 
 from __future__ import annotations
@@ -123,7 +122,7 @@ def _rows(view: ColumnView, event_count: int) -> tuple[npt.NDArray[np.int32], In
 
 
 class _Column:
-    """One column on its way: `event` and `row` as `_rows` gives them, refusals added to `refused`."""
+    """Decodes one column. `event` and `row` come from `_rows`; errors are added to `refused`."""
 
     def __init__(
         self,
@@ -140,7 +139,7 @@ class _Column:
         self.refused = refused
 
     def entries(self) -> AttributeEntries | None:
-        """Return the column's entries; None when all its events are refused for its sake."""
+        """Return the column's entries, or None if the whole column is invalid."""
         name, declared = self.view.name, self.reader.schema.get(self.view.name)
         if declared is None and self.reader.schema.closed:
             self._refuse_rows(np.arange(self.event.size), lambda _: self.reader.refuse_undeclared(name))

@@ -1,10 +1,8 @@
-"""From events as rows (JSON, MessagePack) to the arrays of a batch.
+"""Decodes JSON and MessagePack rows to a `RawBatch`.
 
-Nearly all events are flat, so they are not flattened one by one: their values are dealt to one list per
-attribute, and each list is checked and turned into arrays as a whole. A value that is not plainly right there
-(a list, a NaN, a wide integer, a text outside a declared list) makes its event *special*: special events
-alone go through `EventReader.flatten`, which refuses them or gives their canonical values, and the columns
-are then made again from the rest and from these.
+Values are transposed into one list per attribute, and each list is validated and converted in bulk. An event
+with a value that needs more work (nesting, NaN, a wide integer, a value outside its domain) is *special*.
+Only special events go through `EventReader.flatten`; their values are then merged into the columns.
 """
 
 from __future__ import annotations
@@ -163,7 +161,7 @@ class _Column:
         event_idxs: list[int] = []
         values: list[Any] = []
         for event_idx, value in zip(self.event_idxs, self.values, strict=True):
-            # An empty list stays as a null: its name is judged all the same.
+            # An empty list becomes a null, so that its name is still validated.
             members = (value or (None,)) if type(value) is list or type(value) is tuple else (value,)
             values += members
             event_idxs += [event_idx] * len(members)
@@ -277,7 +275,7 @@ class _Adders(dict[str, tuple[Callable[[int], None], Callable[[Any], None]]]):
 def _to_columns(
     events: Sequence[Any], entry_count_max: int, refused: Mapping[int, EventError]
 ) -> tuple[_Columns, set[int]]:
-    """Deal the entries of all flat-looking events to columns; return the others' indices as well."""
+    """Transpose events into columns; also return the indices of those that cannot be transposed."""
     columns = _Columns()
     if _is_uniform(events) and len(events[0]) <= entry_count_max:
         event_idxs = list(range(len(events)))  # shared: columns replace it, they never change it

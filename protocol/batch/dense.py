@@ -1,10 +1,8 @@
-"""Columns of plain numbers in one pass: what publishers with arrays send most, without a look at each column.
+"""Fast encoding of numeric NumPy columns without missing values.
 
-Arrays of numbers that all have a value for every event go into one block, one behind the other, and the
-texts that describe them are made once for all batches alike. Integers go as the narrowest type that holds
-all of the batch: what is not sent is not copied by anybody on its way to the worker either. Anything else is
-left to `pubsub_cluster.protocol.batch.payload.payload_from_columns`, which makes a payload of the same
-values, buffer by buffer.
+The columns are copied into one block, and the JSON header is cached per batch shape. Integers use the
+narrowest type that fits, which reduces copying all the way to the worker. Other batches go through
+`payload.payload_from_columns`.
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ FORMS_KEPT = 64
 NARROW_FROM_BYTES = 4 << 10
 """Below this, finding the narrowest type costs more than it saves."""
 WIDER_BATCHES = 32
-"""So many batches of the same columns go as wide as one has to: only those of one type travel together."""
+"""Keep a wider type for this many batches, because only batches of one type can be coalesced."""
 _SIGNED: list[tuple[str, np.dtype[Any]]] = [
     ("int8", np.dtype(np.int8)),
     ("int16", np.dtype(np.int16)),
@@ -33,7 +31,7 @@ _SIGNED: list[tuple[str, np.dtype[Any]]] = [
 ]
 _IS_LITTLE = sys.byteorder == "little"
 _TYPES = {np.dtype(np.int64): "int64", np.dtype(np.float64): "float64"} if _IS_LITTLE else {}
-# What int64 holds, and is in the order of this machine.
+# Native-endian types that fit int64.
 _INTEGERS = frozenset(map(np.dtype, "bhilqBHI")) - {np.dtype(np.uint64)} if _IS_LITTLE else frozenset()
 _ITEM_BYTES = 8
 _ARRAYS = {np.ndarray}
@@ -83,13 +81,13 @@ def dense_columns(columns: dict[Any, Any], size_bytes_max: int) -> DenseColumns 
         return None
     try:
         block = b"".join(values)
-    except TypeError:  # an array with gaps
+    except TypeError:  # a non-contiguous array
         return None
     return DenseColumns(event_count, *texts, block)
 
 
 def coalesced_columns(batches: Sequence[Any], size_bytes_max: int) -> DenseColumns | None:
-    """Return batches of the same columns of integers as one batch, the events of each behind the last one's.
+    """Concatenate batches that have the same integer columns.
 
     Parameters
     ----------
@@ -129,9 +127,9 @@ def _are_integers(values: list[npt.NDArray[Any]]) -> bool:
 def _narrow(
     names: tuple[Any, ...], rows: list[list[npt.NDArray[Any]]], event_count: int
 ) -> DenseColumns | None:
-    """Return columns of integers in the narrowest type that holds them all, and others lately.
+    """Encode integer columns in the narrowest type that fits this and recent batches.
 
-    `rows` are the columns of one batch or of several, with so many events together.
+    `rows` holds the columns of each batch, with `event_count` events in total.
     """
     lately = _last_width(names)
     block, fitting = _block_of(names, rows, event_count, lately)
@@ -156,7 +154,7 @@ def _block_of(
     block = block.reshape(len(names), event_count + filled)
     block[:, event_count:] = 0
     first, needed = 0, 0
-    for values in rows:  # one batch after the other, in memory that stays near
+    for values in rows:  # one batch at a time, to stay in cache
         stop = first + len(values[0])
         wide = np.concatenate(values, out=_scratch("wide", (stop - first) * len(names)))
         needed = max(needed, _narrowest(wide))
@@ -167,10 +165,10 @@ def _block_of(
 
 def _narrowest(wide: npt.NDArray[np.int64]) -> int:
     """Return the narrowest type that holds all numbers, a number in `_SIGNED`."""
-    # All bits that are set in one of them: as good as the largest, and found in one pass.
+    # The OR of all values has the bit length of the largest, and takes one pass.
     low, high = 0, int(np.bitwise_or.reduce(wide))
     if high < 0:
-        low, high = int(wide.min()), max(int(wide.max()), 0)  # -128 alone is no number of nine bits
+        low, high = int(wide.min()), max(int(wide.max()), 0)  # -128 fits eight bits
     bits = max((~low).bit_length(), high.bit_length()) + 1 if low < 0 else high.bit_length() + 1
     return (bits > 8) + (bits > 16) + (bits > 32)
 
@@ -194,7 +192,7 @@ def _choose_width(names: tuple[Any, ...], fitting: int) -> int:
 
 
 def _scratch(use: str, count: int) -> npt.NDArray[np.int64]:
-    """Return an int64[count] that this thread keeps for a use: new memory costs more than to fill it."""
+    """Return a thread-local int64[count] buffer; allocating one costs more than filling it."""
     kept: npt.NDArray[np.int64] | None = getattr(_kept, use, None)
     if kept is None or len(kept) < count:
         kept = np.empty(count, np.int64)
@@ -206,7 +204,7 @@ def _scratch(use: str, count: int) -> npt.NDArray[np.int64]:
 def _texts(
     names: tuple[Any, ...], types: tuple[str | None, ...], event_count: int, item_bytes: int
 ) -> tuple[bytes, bytes] | None:
-    """Return header and sizes as JSON; None when a name cannot be said in it."""
+    """Return the header and sizes as JSON, or None if a name cannot be encoded."""
     described = [
         {"name": name, "type": column_type, "valid": False, "many": False}
         for name, column_type in zip(names, types, strict=True)

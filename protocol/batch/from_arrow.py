@@ -1,8 +1,8 @@
-"""Columns of Apache Arrow: read from their buffers, without an object per value, when pyarrow is at hand.
+"""Reads Apache Arrow columns directly from their buffers.
 
-pyarrow is never imported here: whoever has an Arrow array has imported it. Numbers, booleans, texts, times
-and dictionaries of these are carried as arrays; lists, structs and decimals become Python values. Durations
-are refused, as NumPy's are: they have no unit here that a subscription could name.
+pyarrow is not imported here: a caller with an Arrow array has already loaded it. Numbers, booleans, strings,
+timestamps and dictionaries of these stay arrays; lists, structs and decimals become Python values. Durations
+are rejected, because subscriptions have no way to name their unit.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ _VIEWS = ("string_view", "binary_view")
 
 
 def is_arrow(given: Any) -> bool:
-    """Say whether `given` is something of pyarrow."""
+    """Return whether `given` is a pyarrow object."""
     return type(given).__module__.partition(".")[0] == "pyarrow"
 
 
 def columns_of_arrow(given: Any) -> Mapping[str, Any] | None:
-    """Return the columns of an Arrow table or record batch by name; None for what is not of pyarrow.
+    """Return the columns of an Arrow table or record batch by name, or None for a non-Arrow object.
 
     Raises
     ------
     EventError
-        Something else of pyarrow. A reader of batches may have no end, and what is read of it is gone.
+        Any other Arrow object. A batch reader may be endless, and reading consumes it.
     CallerError
-        Two columns have one name.
+        Duplicate column names.
     """
     if not is_arrow(given):
         return None

@@ -1,7 +1,7 @@
-"""Columns of pandas: what it calls missing is missing, numbers with gaps stay exact.
+"""Reads pandas columns, preserving missing values and exact nullable integers.
 
-pandas is never imported here: whoever has a Series has imported it. `numpy.asarray` is no way to read its
-columns: it makes doubles of integers with gaps, and NaN of the gaps.
+`numpy.asarray` would turn nullable integers into floats with NaN. pandas is not imported here: a caller with
+a Series has already loaded it.
 """
 
 from __future__ import annotations
@@ -18,24 +18,24 @@ _MISSING = ("NAType", "NaTType")
 
 
 def is_pandas(given: Any) -> bool:
-    """Say whether `given` is something of pandas."""
+    """Return whether `given` is a pandas object."""
     return type(given).__module__.partition(".")[0] == "pandas"
 
 
 def is_missing(value: Any) -> bool:
-    """Say whether `value` is what pandas puts where a value is missing: NA or NaT."""
+    """Return whether `value` is pandas' NA or NaT."""
     return type(value).__name__ in _MISSING and is_pandas(value)
 
 
 def columns_of_pandas(given: Any) -> Mapping[str, Any] | None:
-    """Return the columns of a DataFrame by name, without its index; None for what is not of pandas.
+    """Return a DataFrame's columns by name, without its index, or None for a non-pandas object.
 
     Raises
     ------
     EventError
-        Something else of pandas.
+        Any other pandas object.
     CallerError
-        Two columns have one name, or a name is no text.
+        Duplicate or non-string column names.
     """
     if not is_pandas(given):
         return None
@@ -59,10 +59,9 @@ def columns_of_pandas(given: Any) -> Mapping[str, Any] | None:
 
 
 def values_of_pandas(given: Any) -> tuple[Any, npt.NDArray[np.bool_] | None]:
-    """Return the values of a column as a NumPy array, an Arrow array or a list, and where there are any.
+    """Return a column's values (NumPy array, Arrow array or list) and its validity mask.
 
-    A NaN in a column of one of NumPy's types of floats is a value, as it is in NumPy's own arrays; in any
-    other column it is what pandas says of it.
+    NaN is a value in a NumPy float column; in other columns `isna` decides.
 
     Parameters
     ----------

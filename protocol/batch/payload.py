@@ -1,4 +1,4 @@
-"""What a publisher sends: a header and a list of buffers, made from whatever the publisher has.
+"""Encodes a batch of events as a payload: a header and a list of buffers.
 
 Formats, by ``header["format"]``; every header has ``event_count`` (n), integers are little-endian:
 
@@ -8,11 +8,10 @@ Formats, by ``header["format"]``; every header has ``event_count`` (n), integers
   (k = n, or the last offset): ``int64[k]``, ``int32[k]``, ``int16[k]``, ``int8[k]``, ``float64[k]``, for
   ``bool`` ``uint8[k]``, for ``utf8`` two buffers, ``offsets int64[k + 1]`` and the bytes.
 
-Making a payload checks only what cannot be encoded; the cluster judges the events, one by one. Numpy
-scalars are plain values here; a `decimal.Decimal` becomes the nearest double. A `datetime` with an offset
-goes as MessagePack's timestamp and is taken where its attribute is one. One without an offset, a `date` and a
-`time` go as their ISO texts, as encoders of JSON have them: a look at each value would cost as much as
-encoding it does. A timestamp takes none of these texts.
+Only encoding errors are detected here; the cluster validates the events. NumPy scalars become plain values,
+and a `decimal.Decimal` the nearest double. A timezone-aware `datetime` becomes a MessagePack timestamp, which
+only timestamp attributes accept. A naive `datetime`, a `date` or a `time` becomes an ISO string, which they
+reject; checking each value here would double the cost of encoding.
 """
 
 from __future__ import annotations
@@ -392,7 +391,7 @@ _ENCODER = msgspec.msgpack.Encoder(enc_hook=_plain_value, decimal_format="number
 
 def _encoding_error(event_idx: int, event: Any, found: Exception) -> EventError:
     if isinstance(event, dict):
-        # What can be encoded is not the reason; the cluster alone knows where an instant may stand.
+        # Omit encodable values from the diagnosis: only the cluster knows which attributes are timestamps.
         event = {
             name: value
             for name, value in event.items()

@@ -1,4 +1,4 @@
-"""Part of a payload: the same buffers, cut; nothing is encoded again."""
+"""Slices a payload by event range without re-encoding it."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ def slice_payload(payload: Payload, start: int, stop: int) -> Payload:
 
 
 def pieces_of(payload: Payload, event_count: int) -> Iterator[tuple[int, Payload]]:
-    """Give a payload in pieces of so many events and a last one of fewer, each with its first event.
+    """Yield (first event index, slice) for slices of at most `event_count` events.
 
-    Pieces of one size have one header: who reads them has to look at it once.
+    Equal-sized slices share a header object, so that a reader needs to parse it only once.
     """
     header: dict[str, Any] | None = None
     total = payload.header["event_count"]

@@ -14,7 +14,7 @@ _CODE_POINT_MAX = 0x10FFFF
 
 
 class Utf8Values(NamedTuple):
-    """Texts as a payload has them.
+    """A string column as offsets into UTF-8 data.
 
     Attributes
     ----------

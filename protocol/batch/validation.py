@@ -1,8 +1,8 @@
-"""The check of a payload that came from outside: nothing in it is trusted, nothing in it can crash us.
+"""Validates the structure of an untrusted payload.
 
-After `check_payload` every buffer has the size that the header implies, offsets ascend and end at the end, no
-text is cut inside a character, flags are 0 or 1. What single events hold is checked when they are decoded,
-event by event. `split_columns` is the one place that knows how buffers follow from the header.
+After `check_payload`, buffer sizes match the header, offsets ascend and cover their data, strings start on
+character boundaries, and flags are 0 or 1. Event contents are validated during decoding. `split_columns` maps
+a header to its buffers.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pubsub_cluster.protocol.batch.payload import Buffer
 
 FORMATS = ("json", "msgpack", "columns")
 INTEGER_BYTES = {"int64": 8, "int32": 4, "int16": 2, "int8": 1}
-"""Types of columns of integers, which differ in nothing but the room that a value takes."""
+"""Bytes per value of each integer column type."""
 COLUMN_TYPES = (*INTEGER_BYTES, "float64", "bool", "utf8")
 
 _TWO_INTEGERS = struct.Struct("<2q")

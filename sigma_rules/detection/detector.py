@@ -1,11 +1,9 @@
-"""Rules over log lines: what matches which, without asking the engine twice for the same thing.
+"""Matches log lines against rules, caching the result for each distinct projection.
 
-The matches of an event are those of its projection (`pubsub_cluster.sigma_rules.detection.projection`), so
-each distinct one is matched once and remembered under a digest of 16 bytes, within bounded memory: when the
-newer half is full, the older half is forgotten. Projections are cut out of the lines before anything is
-decoded (`pubsub_cluster.workers.events.line_projector`); only lines out of the ordinary and those whose
-projections are new are, and go to the engine as one batch per block. Order is that of the lines. An attribute
-that no rule of the event's source reads is not looked at, nor checked.
+An event's matches depend only on its projection (see `projection`). Results are cached under a 16-byte digest
+in two generations; the older is dropped when the newer fills. Projections are extracted from the raw lines,
+so only unusual lines and cache misses are decoded, and misses go to the engine as one batch per block. Output
+keeps line order. Attributes that no candidate rule reads are not validated.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.workers.events.line_projector import LineProjector
 
 REMEMBERED_MAX = 1 << 17
-"""Distinct projections whose matches are remembered, in each of two halves."""
+"""Cached projections per cache generation."""
 DIGEST_SIZE_BYTES = 16
 _NESTED = frozenset({dict, list})
 
@@ -41,7 +39,7 @@ Event = dict[str, Any]
 
 
 class Answer(NamedTuple):
-    """What an engine says of a batch.
+    """The engine's result for a batch.
 
     Attributes
     ----------
@@ -75,7 +73,7 @@ class LineMatch(NamedTuple):
 
 
 class LineCounts:
-    """What was read so far.
+    """Counts of the lines read so far.
 
     Attributes
     ----------
@@ -93,7 +91,7 @@ class LineCounts:
 
 
 class EventForm:
-    """From a decoded event to what rules see.
+    """Flattens, renames and normalises decoded events for matching.
 
     Parameters
     ----------
@@ -200,15 +198,15 @@ class Detector:
     Parameters
     ----------
     expressions : sequence of Expression
-        Of the rules, by position.
+        The rules, by position.
     match : Matcher
-        Of an engine that has these rules.
+        An engine loaded with these rules.
     on_bad : callable
-        Hears of every line that is no event.
+        Called for each invalid line.
     form : EventForm
-        What the rules are written for.
+        Prepares events for the rules.
     limits : Limits
-        Of the engine.
+        The engine's limits.
     """
 
     def __init__(
@@ -299,10 +297,7 @@ class Detector:
     def _plain_key(
         self, text: bytes, found: dict[bytes, tuple[int, ...]], fresh: dict[bytes, Event]
     ) -> bytes:
-        """Return the digest of a projection that the projector cut out.
-
-        What is known of it goes to `found`, what is not to `fresh`.
-        """
+        """Return the digest of a raw projection; add a cache hit to `found` and a miss to `fresh`."""
         key = blake2b(text, digest_size=DIGEST_SIZE_BYTES).digest()
         if not self._is_known(key, found, fresh):
             fresh[key] = self._form.seen(self._projector.event_of(text))
@@ -336,7 +331,7 @@ class Detector:
         return key
 
     def _is_known(self, key: bytes, found: dict[bytes, tuple[int, ...]], fresh: dict[bytes, Event]) -> bool:
-        """Say whether a projection was seen before; what is known of it goes to `found`."""
+        """Return whether a projection was seen before, copying any cached matches to `found`."""
         if key in found or key in fresh:
             return True
         known = self._newer.get(key, self._older.get(key))
@@ -365,7 +360,7 @@ class Detector:
         return refused
 
     def _answer(self, events: list[Event]) -> Answer:
-        """Match a batch, in parts if it is too much for one."""
+        """Match a batch, splitting it if it exceeds a limit."""
         try:
             return self._match(events)
         except LimitError as error:

@@ -1,7 +1,7 @@
-"""The engine of this process as the matcher of a run over log files.
+"""Adapts the embedded engine for `Detector`.
 
-All rules are subscribed, and one layout is built before the first event: rules are told apart by their gates,
-which are equalities, so a second layout from a sample of events would gain less than it costs.
+One layout is built before the first event. Rules are separated mainly by the equalities in their gates, so
+rebuilding from sampled events would cost more than it saves.
 """
 
 from __future__ import annotations

@@ -1,16 +1,13 @@
-"""What of an event its matches depend on: the fields that the rules of its source read.
+"""Finds the fields of an event that its matches depend on: its *projection*.
 
-Log events differ in time stamps, record numbers and process ids that few rules look at. Rules begin with a
-*gate*: predicates at the top of their conjunction that tell the source they are for (channel, event id).
-Events with the same values in the attributes of the gates have the same *candidates*, the rules whose gates
-hold; the others are false whatever else the event says. So matches are a function of the gate attributes
-and of the attributes that the candidates read: its *projection*. The attributes of the gates are found in
-the rules; no name is known here.
+Log events mostly differ in timestamps and ids that few rules read. A rule's *gate* is the top-level
+predicates that select its log source, such as channel and event id; gate attributes are inferred from the
+rules. The rules whose gates hold are the event's *candidates*. Matches depend only on the gate attributes and
+the attributes that the candidates read.
 
-Predicates on any attribute would make every event its own projection. Sieves over the raw line tell where
-none of those of the candidates can hold: first a fast one (`pubsub_cluster.workers.events.line_prefilter`),
-then an exact one (`pubsub_cluster.language.strings.line_literals`). They are as false on the projection then
-as on the event.
+ANY ATTRIBUTE predicates read every field. Two literal prefilters on the raw line, a fast one
+(`workers.events.line_prefilter`) and a precise one (`language.strings.line_literals`), rule them out for most
+lines. The remaining lines are matched whole.
 """
 
 from __future__ import annotations
@@ -29,7 +26,7 @@ from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, Line
 
 GATE_ATTRIBUTES_MAX = 3
 GATE_SHARE_MIN = 0.1
-"""An attribute is one of a gate when so many of the rules test it for equality at their top."""
+"""Minimum fraction of rules with a top-level equality on an attribute for it to be a gate attribute."""
 CLASSES_MAX = 4_096
 """Combinations of gate values that are remembered; beyond it they are worked out anew."""
 _GATE_OPERATORS = frozenset({Operator.EQ, Operator.IN})
@@ -38,13 +35,7 @@ Read = Callable[[Mapping[str, Any]], Values]
 
 
 class AnyAttributeFilter:
-    """Whether a predicate on any attribute may hold on the event of a line; then all of it counts.
-
-    Parameters
-    ----------
-    atoms : sequence of Atom
-        On any attribute.
-    """
+    """Finds lines that an ANY ATTRIBUTE predicate may match, which must be matched whole."""
 
     def __init__(self, atoms: Sequence[Atom]) -> None:
         self._test = compile_line_filter(atoms)
@@ -62,7 +53,7 @@ class AnyAttributeFilter:
 
 
 class SourceClass(NamedTuple):
-    """Events with like values in the attributes of the gates.
+    """The events that share the same gate attribute values.
 
     Attributes
     ----------
@@ -176,7 +167,7 @@ def lines_to_take_whole(lines: Sequence[bytes], sources: Sequence[SourceClass | 
 
 
 def text_of(values: Sequence[Any]) -> bytes:
-    """Return a text that differs where JSON values do: 1, 1.0 and true are three, though equal for Python."""
+    """Encode values as a cache key that distinguishes 1, 1.0 and true."""
     try:
         return orjson.dumps(values)
     except TypeError:  # an integer beyond 64 bits

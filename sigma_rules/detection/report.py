@@ -1,4 +1,4 @@
-"""What a run over log files found, rule by rule: the table that an analyst reads."""
+"""Per-rule detection totals for the summary table."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
-"""Rules for a run over log files: Sigma files, or subscriptions one a line.
+"""Loads the rules for matching log files, from Sigma files or subscription files.
 
-A `RuleBook` is what a run needs: expressions by position, what to print of each, and the form that an event
-must have for them. Sigma rules want a normalised event, subscriptions the event as it is, so a book has one
-kind.
+A `RuleBook` holds only one kind, because Sigma rules need normalised events and subscriptions do not.
 """
 
 from __future__ import annotations
@@ -30,7 +28,7 @@ SIGMA_SUFFIXES = (".yml", ".yaml", ".zip")
 
 
 class BookRule(NamedTuple):
-    """What is printed of a rule.
+    """A rule's descriptive fields and validity window.
 
     Attributes
     ----------
