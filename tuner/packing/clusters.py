@@ -208,7 +208,7 @@ def _sort_large_groups(entries: Entries, order: I8, group_begin: I8, group_size:
     first = entries.residual_start[mine]
     literal_count = sum(shape_counts(entries.shape[mine]))
     keys: list[npt.NDArray[Any]] = []
-    for column in range(min(int(literal_count.max()), SORTED_COLUMNS_MAX)):
+    for column in range(min(int(np.max(literal_count)), SORTED_COLUMNS_MAX)):
         has = literal_count > column
         literal = np.zeros(len(mine), np.int32)
         literal[has] = entries.residual[first[has] + column]

@@ -62,7 +62,7 @@ class SectionFormats(NamedTuple):
         head = np.where(self.is_long, form.HEAD_LONG, head) | size
         head |= np.where(self.is_narrow, form.HEAD_NARROW, 0)
         head |= np.where(self.is_front, form.HEAD_FRONT, 0)
-        return head | np.where(self.run_count > 0, form.HEAD_RUNS, 0)
+        return np.asarray(head | np.where(self.run_count > 0, form.HEAD_RUNS, 0))
 
     def words(self, before: int) -> I8:
         """Return the size of the runs and columns, or prefilter and rows, after `before` header words."""
