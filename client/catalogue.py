@@ -22,8 +22,7 @@ from pubsub_cluster.client.changes import (
     subscription_from,
     with_restart_remedy,
 )
-from pubsub_cluster.client.pipelining import Sender, ask_in_order
-from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.errors import (
     CallerError,

@@ -7,15 +7,18 @@ is never silent.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
+
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.client.notifications import Notification
+from pubsub_cluster.client.notifications import Notification, head_of, notifications_from_record
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.protocol.messages import UNMATCHED
+from pubsub_cluster.protocol.multicast import Record
 
 if TYPE_CHECKING:
     import asyncio
@@ -212,3 +215,71 @@ class AsyncListener(BaseListener):
         """Wait for the `on_notification` task to finish, and propagate its exception."""
         if self.task is not None:
             await self.task
+
+
+class CallbackQueue:
+    """Listeners with pending callbacks, in arrival order; `call_count` counts the calls made."""
+
+    def __init__(self) -> None:
+        self._waiting: deque[BaseListener] = deque()
+        self._dispatching = False
+        self.call_count = 0
+
+    def __bool__(self) -> bool:
+        """Return whether a callback is pending."""
+        return bool(self._waiting)
+
+    def note(self, listener: BaseListener) -> None:
+        """Enqueue a listener if it has a callback and queued notifications."""
+        if listener.on_notification is not None and not listener.has_news and listener.queued_count:
+            listener.has_news = True
+            self._waiting.append(listener)
+
+    def tell(self) -> None:
+        """Run pending callbacks. They may use the client, and their exceptions propagate."""
+        if self._dispatching:  # re-entered from a callback; the outer call drains the queue
+            return
+        self._dispatching = True
+        try:
+            while self._waiting:
+                self._dispatch_one(self._waiting[0])
+        finally:
+            self._dispatching = False
+
+    def _dispatch_one(self, listener: BaseListener) -> None:
+        queued_count = 0 if listener.closed else listener.queued_count
+        if queued_count <= 1:  # the last one; `note` requeues the listener if more arrive
+            self._waiting.popleft()
+            listener.has_news = False
+            if not queued_count:
+                return
+        self.call_count += 1
+        try:
+            listener.tell()
+        except BaseException:
+            self.note(listener)
+            raise
+
+
+class ListenerTable:
+    """A client's multicast listeners, indexed by owner number."""
+
+    def __init__(self) -> None:
+        self._by_number: dict[int, BaseListener] = {}
+        self._numbers = np.zeros(0, np.int32)  # the same, ascending
+
+    def renew(self, listeners: Iterable[BaseListener]) -> None:
+        """Rebuild the table from the current listeners."""
+        self._by_number = {one.number: one for one in listeners if one.number is not None}
+        self._numbers = np.array(sorted(self._by_number), np.int32)
+
+    def hear(self, record: Record, now_s: float) -> list[BaseListener]:
+        """Deliver a record to the listeners it addresses and return them. The event is decoded once."""
+        entries = record.entries(self._numbers)
+        if not entries.numbers:
+            return []
+        heard = [self._by_number[number] for number in entries.numbers]
+        told = notifications_from_record([one.owner for one in heard], head_of(record), entries)
+        for listener, notification in zip(heard, told, strict=True):
+            listener.hear(notification, now_s)
+        return heard

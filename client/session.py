@@ -12,13 +12,12 @@ from __future__ import annotations
 import math
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
-from pubsub_cluster.client.callbacks import CallbackQueue
-from pubsub_cluster.client.listener import BaseListener
-from pubsub_cluster.client.listener_table import ListenerTable
+from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
 from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
 from pubsub_cluster.client.transport.connection import (
     NOTHING,
@@ -26,8 +25,9 @@ from pubsub_cluster.client.transport.connection import (
     Connection,
     Instructions,
     Request,
+    check_version,
+    incarnation_of,
 )
-from pubsub_cluster.client.transport.handshake import check_version, incarnation_of
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport
@@ -376,3 +376,23 @@ class Session:
 
 def _closed() -> PubSubError:
     return PubSubError("the client is closed", remedy="Create a new client.")
+
+
+Sender: TypeAlias = Callable[[], Coroutine[Any, Any, Request]]
+
+
+async def ask_in_order(
+    session: Session, senders: Iterable[Sender], in_flight: int
+) -> AsyncGenerator[Request, None]:
+    """Send requests with at most `in_flight` unanswered and yield them, finished, in order."""
+    waiting: deque[Request] = deque()
+    try:
+        for send in senders:
+            waiting.append(await send())
+            if len(waiting) == in_flight:
+                yield await session.finish(waiting.popleft())
+        while waiting:
+            yield await session.finish(waiting.popleft())
+    finally:
+        for request in waiting:
+            session.connection.forget(request)

@@ -26,8 +26,7 @@ from pubsub_cluster.client.changes import KEEP, Keep, Subscription
 from pubsub_cluster.client.matches import Matches, matches_from_reply
 from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
-from pubsub_cluster.client.pipelining import ask_in_order
-from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op

@@ -22,7 +22,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pubsub_cluster.client.notifications import ListenKey, listen_key
-from pubsub_cluster.client.transport.handshake import hello_frames, incarnation_of
 from pubsub_cluster.language.errors import (
     BusyError,
     ProtocolError,
@@ -34,6 +33,7 @@ from pubsub_cluster.protocol.messages import (
     ERROR,
     INVITE,
     NOTIFY,
+    PROTOCOL_VERSION,
     REPLY,
     Buffer,
     Message,
@@ -383,3 +383,26 @@ def _error_of(message: Message) -> PubSubError:
     if not isinstance(body, dict):
         return ProtocolError("an error reply has no `error` field", seen=body)
     return error_from_dict(body)
+
+
+def hello_frames(client_id: str, request_id: str) -> list[Buffer]:
+    """Return the frames of a ``hello`` request."""
+    return request_frames(
+        Op.HELLO, request_id, {"client": client_id, "version": PROTOCOL_VERSION, "replies": True}
+    )
+
+
+def incarnation_of(hello: Mapping[str, Any]) -> tuple[Any, Any]:
+    """Return what identifies one run of one cluster's coordinator."""
+    return hello.get("cluster_id"), hello.get("life")
+
+
+def check_version(hello: Mapping[str, Any]) -> None:
+    """Check that a cluster speaks our version of the protocol; raise `ProtocolError` if not."""
+    if hello.get("version") != PROTOCOL_VERSION:
+        raise ProtocolError(
+            "the cluster uses a different protocol version",
+            seen=hello.get("version"),
+            limit=PROTOCOL_VERSION,
+            remedy="Use the same version of pubsub-cluster on both sides.",
+        )
