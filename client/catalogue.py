@@ -207,7 +207,7 @@ class CatalogueCalls:
         fields: Fields,
         more: Mapping[str, Any] = MappingProxyType({}),
     ) -> AsyncGenerator[list[dict[str, Any] | PubSubError], None]:
-        # Items are taken as they are sent; `more` are further fields of each request.
+        # Items are read lazily; `more` holds extra header fields for each request.
         size_bytes_max = await self.limit("batch_size_bytes_max")
         parts = _Parts(items, fields, size_bytes_max, await self._items_max())
         async with aclosing(self._send_parts(op, "items", parts, more)) as found:

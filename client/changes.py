@@ -38,7 +38,7 @@ ITEMS_PER_REQUEST = 2_000
 
 
 _CARRIED = frozenset({str, dict, orjson.Fragment})
-"""Types of expressions that go out as they are."""
+"""Expression types that need no conversion."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,10 +215,10 @@ def subscription_from(result: Mapping[str, Any]) -> Subscription:
         raise ProtocolError("a result lacks a field", seen=sorted(result), limit=str(error)) from None
 
 
-def _retained(told: dict[str, Any]) -> Retained:
-    if "error" in told:
-        return Retained(None, [], error_from_dict(told["error"]))
-    return Retained(told["count"], told["events"])
+def _retained(result: dict[str, Any]) -> Retained:
+    if "error" in result:
+        return Retained(None, [], error_from_dict(result["error"]))
+    return Retained(result["count"], result["events"])
 
 
 def with_restart_remedy(error: CallerError) -> CallerError:

@@ -45,8 +45,8 @@ def _iterating(
         return each(call(self._calls, *args, **kwargs))
 
     signature = inspect.signature(call)
-    told = signature.return_annotation.replace("AsyncGenerator[", "Iterator[").replace(", None]", "]")
-    iterating.__dict__["__signature__"] = signature.replace(return_annotation=told)  # for `help`
+    returns = signature.return_annotation.replace("AsyncGenerator[", "Iterator[").replace(", None]", "]")
+    iterating.__dict__["__signature__"] = signature.replace(return_annotation=returns)  # for `help`
     return iterating
 
 

@@ -279,7 +279,7 @@ class ListenerTable:
         if not entries.numbers:
             return []
         heard = [self._by_number[number] for number in entries.numbers]
-        told = notifications_from_record([one.owner for one in heard], head_of(record), entries)
-        for listener, notification in zip(heard, told, strict=True):
+        notifications = notifications_from_record([one.owner for one in heard], head_of(record), entries)
+        for listener, notification in zip(heard, notifications, strict=True):
             listener.hear(notification, now_s)
         return heard

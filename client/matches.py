@@ -28,21 +28,21 @@ class Matches:
     Attributes
     ----------
     event_count : int
-        Events of the batch, refused ones included.
+        Number of events, including rejected ones.
     match_count : int
-        (event, subscription) pairs.
+        Number of (event, subscription) pairs.
     offsets : int64[event_count + 1] or None
         Where each event's handles start in `handles`; None with ``answer="none"``.
     handles : uint64[match_count] or None
         Handles of the matching subscriptions, ascending within an event; only with ``answer="handles"``.
     counts : int64[event_count] or None
-        Matches of each event; None with ``answer="none"``.
+        Matches per event; None with ``answer="none"``.
     refused : dict of int to PubSubError
-        Events that were refused, by index; they have no matches.
+        Errors of rejected events, by index. These events have no matches.
     generation, version : int
-        The layout and the moment of the catalogue that the batch saw.
+        The layout generation and catalogue version that the batch was matched against.
     ids : list of str or None
-        Subscription ids in the order of `handles`, when they were asked for.
+        Subscription ids in the order of `handles`; only with ``ids=True``.
     """
 
     event_count: int
@@ -66,7 +66,7 @@ class Matches:
         return self.handles[first:stop]
 
     def __iter__(self) -> Iterator[NDArray[np.uint64]]:
-        """Go through the events' handles, in the order of the batch."""
+        """Iterate over each event's handles, in batch order."""
         return (self[event_idx] for event_idx in range(self.event_count))
 
     def ids_of(self, event_idx: int) -> list[str]:

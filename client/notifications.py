@@ -63,13 +63,7 @@ class Notification(NamedTuple):
 
 
 def notifications_from_push(header: dict[str, Any]) -> list[Notification]:
-    """Return the notifications of one push.
-
-    Raises
-    ------
-    ProtocolError
-        A field is missing or of another kind.
-    """
+    """Decode a unicast ``notify`` header; raise `ProtocolError` if it is malformed."""
     try:
         return [
             Notification(
@@ -112,8 +106,8 @@ def notifications_from_record(
     publisher, batch_id, event_index, event = (
         repeat(head[key], count) for key in ("publisher", "batch_id", "event_index", "event")
     )
-    told = entries.handles, entries.ids, event, entries.sequences, repeat(0, count)
-    return list(map(Notification._make, zip(owners, publisher, batch_id, event_index, *told, strict=True)))
+    columns = entries.handles, entries.ids, event, entries.sequences, repeat(0, count)
+    return list(map(Notification._make, zip(owners, publisher, batch_id, event_index, *columns, strict=True)))
 
 
 def plain_event(value: Any) -> Any:

@@ -1,7 +1,7 @@
 // A client in another language, without any library: node examples/client.mjs SOCKET
 //
 // SOCKET is the path of the cluster's client socket (`pubsub-cluster status` shows it after `ipc://`). The
-// program subscribes as `nora`, listens, publishes two quotes and prints what it is told. On the socket it speaks
+// program subscribes as `nora`, listens, publishes two quotes and prints its matches. On the socket it speaks
 // ZMTP 3.0 (rfc.zeromq.org/spec/23), and in its messages the protocol of docs/reference/protocol.md.
 import { connect } from "node:net";
 import { randomUUID } from "node:crypto";
@@ -75,13 +75,13 @@ const publish = async (events) => {
   return answer.match_count;
 };
 
-// -- what it is for -------------------------------------------------------------------------------------
+// -- the example ----------------------------------------------------------------------------------------
 
 await new Promise((resolve) => (begin = resolve));
 await ask("hello", { client: me, version: 1 });
 await ask("subscribe", { items: [{ id: `nora ${me}`, owner: "nora", expr: "name = 'ACME' AND price < 90" }] });
-const told = new Promise((resolve) => listeners.set("nora", (push) => push.events.length && resolve(push)));
+const notified = new Promise((resolve) => listeners.set("nora", (push) => push.events.length && resolve(push)));
 await ask("listen", { owner: "nora" });
 console.log("matches:", await publish([{ name: "ACME", price: 120 }, { name: "ACME", price: 85.5 }]));
-for (const { event, ids } of (await told).events) console.log("nora hears of", JSON.stringify(event), ids);
+for (const { event, ids } of (await notified).events) console.log("nora hears of", JSON.stringify(event), ids);
 socket.end();

@@ -22,11 +22,11 @@ from pubsub_cluster.language.values import check_name, is_wide, utf8_size_bytes
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
 
-# Names that passed `check_name` are remembered, up to so many per reader.
+# Size of each reader's cache of validated names.
 _KNOWN_NAMES_MAX = 65_536
 _READERS_MAX = 16
 _CONTAINERS = (dict, list, tuple)
-# Undeclared names for which a similar declared name was looked up, up to so many per reader.
+# Size of each reader's cache of spelling suggestions.
 _SUGGESTIONS_MAX = 256
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -251,7 +251,7 @@ def _numbers_of_values(attribute: Attribute) -> dict[str, Value]:
 
 
 def as_event_error(found: PubSubError, **fields: Any) -> EventError:
-    """Return an error about a value or a limit as the refusal of its event."""
+    """Convert a domain or limit error to an `EventError`."""
     return EventError(
         found.condition, seen=found.seen, limit=found.limit, remedy=found.remedy, **{**found.fields, **fields}
     )

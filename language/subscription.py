@@ -40,7 +40,7 @@ class ExpressionReader:
         return self._conjunctions.read(expression)
 
     def form_of(self, expression: bytes) -> Form:
-        """Return the form of an expression as it is kept: text or JSON, as bytes of JSON.
+        """Compile a stored expression: the text or JSON form, encoded as JSON.
 
         Raises
         ------
@@ -67,7 +67,7 @@ def decoded(expression: bytes) -> Any:
 
 
 def window_given(valid_from: Any, valid_until: Any) -> tuple[int | None, int | None]:
-    """Return a validity window as it was given; raises `WindowError`."""
+    """Validate and return a validity window, or raise `WindowError`."""
     if valid_from is None and valid_until is None:
         return None, None
     for name, value in (("valid_from", valid_from), ("valid_until", valid_until)):
@@ -121,7 +121,7 @@ def encode_metadata(value: Any, limits: Limits) -> bytes | None:
 
 
 def check_finite(metadata: Any) -> None:
-    """Raise `ExpressionError` for a NaN or an infinity in metadata: JSON encoders make null of them."""
+    """Raise `ExpressionError` for NaN or infinity in metadata, which JSON would encode as null."""
     pending = [metadata]
     while pending:
         value = pending.pop()

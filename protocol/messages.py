@@ -184,7 +184,7 @@ def request_frames(
     Raises
     ------
     ProtocolError
-        JSON cannot carry a field: half a character in a text, say, or an integer beyond 64 bits.
+        A field cannot be encoded, such as a lone surrogate or an integer beyond 64 bits.
     """
     return [MAGIC, as_json({"op": op.value, "request": request, **fields}), *buffers]
 
@@ -202,12 +202,12 @@ def as_json(value: Any) -> bytes:
 
 
 def reply_frames(request: str, fields: Mapping[str, Any], buffers: Sequence[Buffer] = ()) -> list[Buffer]:
-    """Return the frames of a good reply."""
+    """Return the frames of a successful reply."""
     return [MAGIC, orjson.dumps({"op": REPLY, "request": request, "ok": True, **fields}), *buffers]
 
 
 def error_frames(request: str, error: PubSubError) -> list[Buffer]:
-    """Return the frames of a refusal."""
+    """Return the frames of an error reply."""
     return [MAGIC, orjson.dumps({"op": ERROR, "request": request, "error": error.to_dict()})]
 
 

@@ -57,12 +57,12 @@ def multipart_frames(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buff
 
 
 def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
-    """Return the frames of each request that a message carries; None when it is no such message.
+    """Split a multipart request into the frames of each request; return None for other messages.
 
     Raises
     ------
     ProtocolError
-        It does not carry what its header says.
+        The contents do not match the header.
     """
     if len(frames) < 2 or frames[0] != MAGIC:
         return None

@@ -32,9 +32,9 @@ class Document(NamedTuple):
 
 
 def read_documents(paths: Iterable[Path | str]) -> Iterator[Document]:
-    """Give the documents of rule files, of folders (``*.yml``, ``*.yaml``, by name) and of zip archives.
+    """Yield the documents of rule files, folders (``*.yml``, ``*.yaml``, sorted) and zip archives.
 
-    A file that is named is read whatever it is called. Entries of an archive's `__MACOSX` are no data.
+    An explicitly named file may have any suffix. `__MACOSX` archive entries are skipped.
 
     Raises
     ------
@@ -73,7 +73,7 @@ def _archive(path: Path) -> Iterator[Document]:
                 yield Document(where, None, _too_large(member.file_size))
                 continue
             try:
-                data = archive.read(member)  # no more than its `file_size`, whatever it is unpacked to
+                data = archive.read(member)  # reads at most the declared `file_size`
             except UNREADABLE as error:
                 yield Document(where, None, f"it cannot be extracted from the archive: {error}")
                 continue

@@ -96,7 +96,7 @@ def value_texts(value: Any) -> list[str | float]:
 
 
 def _flatten(values: _Values, name: str, value: Any) -> None:
-    """Add an entry of the event that is no text, nested or not."""
+    """Flatten a non-string field into `values`."""
     pending: list[tuple[tuple[str, ...], Any, int]] = [((name,), value, 0)]
     while pending:
         path, node, depth = pending.pop()

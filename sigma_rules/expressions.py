@@ -237,7 +237,7 @@ def _escaped(part: Any) -> str:
 
 
 def _regex_test(field: str | None, value: SigmaRegularExpression) -> Atom:
-    # The parser has cut the pattern at what would be wildcards in a text; put together it is as it was.
+    # pySigma splits the pattern at wildcard characters; rejoin it.
     pattern = ""
     for part in value.regexp.s:
         if not isinstance(part, str | SpecialChars):

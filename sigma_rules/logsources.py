@@ -84,7 +84,7 @@ class LogSources:
         return found if len(found) == 2 else None
 
     def extended(self, path: Path) -> LogSources:
-        """Return the table with the entries of a user's file, which come before these.
+        """Return the table extended by a user's file, whose entries take precedence.
 
         Raises
         ------
@@ -99,7 +99,7 @@ class LogSources:
 
 @cache
 def default_logsources() -> LogSources:
-    """Return the table that the package brings: Windows event logs and Sysmon."""
+    """Return the built-in table: Windows event logs and Sysmon."""
     name = "logsources.toml"
     return _read(resources.files(__package__).joinpath(name).read_bytes(), name)
 

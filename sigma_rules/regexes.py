@@ -53,7 +53,7 @@ _OPEN_REPEAT: Final = re.compile(r"\{,([0-9]+)\}")
 
 
 def to_re2(pattern: str, multiline: bool = False) -> str:
-    """Return RE2's spelling of a pattern that Python's `re` compiles.
+    """Translate a valid Python pattern to RE2 syntax.
 
     Parameters
     ----------
@@ -64,7 +64,7 @@ def to_re2(pattern: str, multiline: bool = False) -> str:
     Raises
     ------
     ExpressionError
-        Something that RE2 would take for something else: ``$`` that something follows, flags within.
+        A construct has no RE2 equivalent, such as ``$`` in mid-pattern or a scoped ``m`` flag.
     """
     return _Translator(pattern, multiline).spelt()
 

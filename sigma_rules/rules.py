@@ -134,7 +134,7 @@ def load_rules(
     table = default_logsources() if logsources is None else logsources
     reading = _RuleLoader(table, limits)
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", FutureWarning)  # `re` on `[[` within a class, which is meant as it is
+        warnings.simplefilter("ignore", FutureWarning)  # `re` warns about a literal `[` in a class
         for document in read_documents(paths):
             reading.take(document)
     return RuleSet(tuple(reading.rules), tuple(reading.refused), tuple(reading.not_applicable))
@@ -211,7 +211,7 @@ class _RuleLoader:
         )
 
     def refuse(self, document: Document, reason: str) -> None:
-        """List a document with what can be read of it."""
+        """Record a rejected document with whatever details can be read from it."""
         body = document.body if isinstance(document.body, dict) else {}
         said = body.get("logsource")
         texts = (

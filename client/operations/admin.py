@@ -30,7 +30,7 @@ class AdminCalls:
         return await self._session.hello()
 
     async def ping(self) -> None:
-        """Return when the cluster has answered."""
+        """Check that the cluster responds."""
         await self._session.ask(Op.PING, {})
 
     async def status(self) -> dict[str, Any]:

@@ -128,7 +128,7 @@ class Connection:
         self._probe_id: str | None = None
         self._probe_due_s = 0.0
         self._greeting_new_socket = False
-        self._due_s = math.inf  # nothing is due earlier; looking at every request each time would cost more
+        self._due_s = math.inf  # cached, to avoid scanning all requests on each tick
         self.finished: deque[Request] = deque()
         self.hello: dict[str, Any] | None = None
         self.hello_error: PubSubError | None = None
@@ -252,7 +252,7 @@ class Connection:
         for request in self._pending.values():
             if request.resend_at_s is None:
                 times.append(request.check_at_s)
-            elif not self._greeting_new_socket:  # else the answer to the greeting sends it
+            elif not self._greeting_new_socket:  # otherwise it is sent after the handshake
                 times.append(request.resend_at_s)
         if self._probe_id is not None:
             times.append(self._probe_due_s)

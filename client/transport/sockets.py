@@ -72,7 +72,7 @@ class Transport:
         return True
 
     def reopen(self) -> None:
-        """Throw the connection away, with all that is queued in it, and open another."""
+        """Reconnect, discarding all queued messages."""
         self._socket.close(linger=0)
         self._socket = self._open()
         if self.records is not None:
@@ -88,9 +88,9 @@ class Transport:
             self.unsent_count += 1
 
     def wait(self, timeout_s: float) -> bool:
-        """Wait at most `timeout_s` for a message and say whether there is one.
+        """Wait at most `timeout_s` for a message; return whether one arrived.
 
-        Not with the socket's own `poll`: that knows milliseconds only, and costs more than receiving.
+        Avoids ZeroMQ's `poll`, which has millisecond resolution and costs more than a receive.
         """
         end_s = time.monotonic() + timeout_s
         while not self.readable:
@@ -128,7 +128,7 @@ class Transport:
         return int(self._socket.getsockopt(EVENTS)) & READABLE != 0
 
     def _watch_both(self) -> None:
-        """Make one descriptor of two: epoll's own is readable when one of those is."""
+        """Combine both sockets' descriptors into one epoll descriptor."""
         assert self.records is not None
         if self._both is not None:
             self._both.close()

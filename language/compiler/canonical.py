@@ -109,7 +109,7 @@ def _typed(constant: Any, attribute: Attribute | None) -> TypedConstant:
 
 
 def _plain_number(number: float) -> int | float:
-    """Return a float as the equal 64-bit integer if there is one, so that equal constants look alike."""
+    """Convert an integral float to int, so that equal constants have one representation."""
     if number.is_integer() and INT64_MIN <= number < 2.0**63:
         return int(number)
     return number
@@ -138,7 +138,7 @@ def _point(name: str, constant: TypedConstant, attribute: Attribute | None) -> L
 
 
 def _is_possible(constant: TypedConstant, attribute: Attribute) -> bool:
-    """Whether some value of the declared domain equals the constant: whole domains have no fractions."""
+    """Return whether the domain contains the constant; an integer domain has no fractions."""
     return attribute.domain is not DomainKind.INTEGER or type(constant[1]) is int
 
 
@@ -253,7 +253,7 @@ def intersection(left: Predicate, right: Predicate) -> Predicate | None:
     if left.value_kind is not right.value_kind:
         return None
     ends: list[tuple[Any, bool]] = [(side.lo, side.lo_open) for side in (left, right) if side.lo is not None]
-    lo, lo_open = max(ends, default=(None, False))  # of equal ends the open one is further in
+    lo, lo_open = max(ends, default=(None, False))  # at equal bounds, the open one is tighter
     ends = [(side.hi, not side.hi_open) for side in (left, right) if side.hi is not None]
     hi, hi_closed = min(ends, default=(None, True))
     if lo is not None and hi is not None and (lo > hi or (lo == hi and (lo_open or not hi_closed))):

@@ -34,7 +34,7 @@ class _Group(NamedTuple):
     operands: tuple[Node, ...]
 
 
-# A literal is an int >= 0 as in `NormalForm`; the constants are the two ints that are no literal.
+# Literals are ints >= 0, as in `NormalForm`; true and false are negative.
 Node: TypeAlias = "int | _Group"
 TRUE_NODE: Final = -1
 FALSE_NODE: Final = -2
@@ -170,13 +170,13 @@ def joined(is_and: bool, children: Iterable[Node]) -> Node:
 
 
 def _fits_clauses(root: Node, limits: Limits) -> bool:
-    """Whether multiplying out gives few clauses, with no more literals than an expression may have nodes."""
+    """Return whether the DNF fits the limits on clauses and nodes."""
     clause_count, literal_count = _product_size(root, limits.clauses_max)
     return clause_count <= limits.clauses_max and literal_count <= limits.nodes_per_subscription_max
 
 
 def _product_size(node: Node, clauses_max: int) -> tuple[int, int]:
-    """Numbers of clauses and literals that multiplying out would give; exact up to `clauses_max` clauses."""
+    """Return the DNF's clause and literal counts, exact up to `clauses_max` clauses."""
     if isinstance(node, int):
         return 1, 1
     clause_count, literal_count = (1, 0) if node.is_and else (0, 0)
@@ -194,7 +194,7 @@ def _product_size(node: Node, clauses_max: int) -> tuple[int, int]:
 
 
 def _clauses(node: Node) -> _Clauses:
-    """Multiply out; the clauses may repeat and contradict themselves."""
+    """Expand to DNF; the result may contain duplicate and contradictory clauses."""
     if isinstance(node, int):
         return () if node == FALSE_NODE else ((),) if node == TRUE_NODE else ((node,),)
     if not node.is_and:

@@ -100,7 +100,7 @@ class ConjunctionCompiler:
         self._limits = limits
         self._vocabulary = Vocabulary()
         self._text = TextCompiler(schema, limits)
-        # A node, a list's member included, takes more than a byte.
+        # Each node or list member takes at least a byte, so this also bounds the node count.
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
 
     def read(self, data: bytes) -> Conjunction | None:
@@ -155,7 +155,7 @@ class ConjunctionCompiler:
         return Conjunction(vocabulary, numbers)
 
     def _learnt(self, pieces: Sequence[bytes | str]) -> list[int] | None:
-        """Read pieces that are not all known; None when one of them is unusual."""
+        """Compile and cache new pieces; return None if one needs the general compiler."""
         if len(self._vocabulary.by_spelling) + len(pieces) > SPELLINGS_MAX:
             if len(pieces) > SPELLINGS_MAX:
                 return None

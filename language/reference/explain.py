@@ -96,15 +96,8 @@ def nearest(
 ) -> list[NearMiss[T]]:
     """Return the subscriptions that missed an event by the fewest predicates, the nearest first.
 
-    Parameters
-    ----------
-    subscriptions : iterable of (T, Expression)
-        Those that match are left out; of two that are as near the earlier one comes first. Gone through
-        once, until `count` are found that missed by one predicate; `count` of them are held.
-    values : mapping of str to tuple of Value
-    count : int
-        At least 1.
-    schema : Schema
+    Matching subscriptions are skipped, and ties go to the earlier one. The input is read once, keeping
+    `count` (at least 1) candidates, until all of them miss by only one predicate.
     """
     best: list[tuple[int, int, T, Expression]] = []  # a heap, the farthest and latest first
     for number, (name, expression) in enumerate(subscriptions):

@@ -348,13 +348,7 @@ class NaiveMatcher:
         )
 
     def unsubscribe(self, subscription_id: str) -> None:
-        """Remove a subscription.
-
-        Raises
-        ------
-        UnknownIdError
-            There is none with this id.
-        """
+        """Remove a subscription, or raise `UnknownIdError`."""
         if self._subscriptions.pop(subscription_id, None) is None:
             raise UnknownIdError("no subscription has this id", seen=subscription_id)
 

@@ -150,7 +150,7 @@ class Attribute:
             The value is outside the domain; the error names attribute, domain and value.
         """
         found = _converted(self, value)
-        # A fraction fits a declared integer only when nothing is lost.
+        # An integer attribute accepts a float only if the conversion is exact.
         if type(found) is float and self.domain is DomainKind.INTEGER:
             if not found.is_integer() or not INT64_MIN <= (whole := int(found)) <= INT64_MAX:
                 raise self._outside(value)
@@ -198,7 +198,7 @@ class Attribute:
         remedy = None
         expected = _EXPECTED[self.domain]
         if is_constant and self.domain is DomainKind.INTEGER:
-            expected = _EXPECTED[DomainKind.FLOAT]  # `n < 2.5` says something about integers
+            expected = _EXPECTED[DomainKind.FLOAT]  # `n < 2.5` is valid for integers
         if self.domain in _LISTED and isinstance(value, str):
             near = difflib.get_close_matches(value, self._number, n=1)
             remedy = f"Did you mean {near[0]!r}?" if near else None

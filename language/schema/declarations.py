@@ -43,7 +43,7 @@ def number_tree(name: str, paths: tuple[str, ...]) -> tuple[Mapping[str, int], t
 
 
 def flag(item: Mapping[str, Any], name: str, what: str) -> bool:
-    """Return a member that is true or false; false without it."""
+    """Return a boolean member, which defaults to False."""
     value = item.get(name, False)
     if not isinstance(value, bool):
         raise CallerError(f"{what}: `{name}` is neither true nor false", seen=value)
@@ -51,7 +51,7 @@ def flag(item: Mapping[str, Any], name: str, what: str) -> bool:
 
 
 def check_keys(obj: Any, allowed: set[str], what: str) -> None:
-    """Raise `CallerError` when `obj` is no object or has a member that is not allowed."""
+    """Raise `CallerError` if `obj` is not an object or has unknown keys."""
     if not isinstance(obj, dict):
         raise CallerError(f"{what} is not an object", seen=obj)
     unknown = sorted(str(key) for key in obj.keys() - allowed)
@@ -65,6 +65,6 @@ def check_keys(obj: Any, allowed: set[str], what: str) -> None:
 
 
 def nearest(word: str, known: list[str]) -> str | None:
-    """Return the remedy that names the known word most like `word`, if one is."""
+    """Return a "Did you mean" remedy, or None if no known word is close."""
     near = difflib.get_close_matches(word, known, n=1)
     return f"Did you mean {near[0]!r}?" if near else None

@@ -176,8 +176,8 @@ class EventTypes:
 
     def check_event(self, values: Mapping[str, tuple[Value, ...]]) -> None:
         """Check one event by its canonical values; see `check`."""
-        said = dict.fromkeys(str(value) for value in values.get(EVENT_TYPE, ()))
-        self.check(tuple(said), {name: len(several) for name, several in values.items()})
+        type_names = dict.fromkeys(str(value) for value in values.get(EVENT_TYPE, ()))
+        self.check(tuple(type_names), {name: len(several) for name, several in values.items()})
 
     def check(self, names: tuple[str, ...], counts: Mapping[str, int]) -> None:
         """Check one event.
@@ -221,29 +221,22 @@ class EventTypes:
 
 
 def checked_batch(raw: RawBatch, types: EventTypes) -> RawBatch:
-    """Return a decoded batch in which the events that are not valid are refused too.
-
-    Parameters
-    ----------
-    raw : RawBatch
-        Its `refused` grows; its arrays are not changed.
-    types : EventTypes
-    """
+    """Return the batch with its invalid events rejected. Adds to `raw.refused` in place."""
     names = list(raw.attributes)
     counts = np.zeros((len(names), raw.event_count), np.int32)
     for row, name in enumerate(names):
         counts[row] = _value_counts(raw.attributes[name], raw.event_count)
-    judged: dict[tuple[str, ...], list[int]] = {}
+    by_types: dict[tuple[str, ...], list[int]] = {}
     for event_idx, found in enumerate(_types_of_events(raw)):
         if event_idx not in raw.refused:
-            judged.setdefault(found, []).append(event_idx)
+            by_types.setdefault(found, []).append(event_idx)
     refused: dict[int, EventError] = {}
-    for said, event_idxs in judged.items():
+    for type_names, event_idxs in by_types.items():
         events = np.array(event_idxs)
-        for event_idx in events[_suspects(types, said, names, counts[:, events])].tolist():
+        for event_idx in events[_suspects(types, type_names, names, counts[:, events])].tolist():
             present = {name: int(n) for name, n in zip(names, counts[:, event_idx], strict=True) if n}
             try:
-                types.check(said, present)
+                types.check(type_names, present)
             except EventError as error:
                 error.fields["event_index"] = event_idx
                 refused[event_idx] = error
@@ -254,12 +247,12 @@ def checked_batch(raw: RawBatch, types: EventTypes) -> RawBatch:
 
 
 def _suspects(
-    types: EventTypes, said: tuple[str, ...], names: list[str], counts: npt.NDArray[np.int32]
+    types: EventTypes, type_names: tuple[str, ...], names: list[str], counts: npt.NDArray[np.int32]
 ) -> npt.NDArray[np.bool_]:
     """Return which events (columns of `counts`) of the same types are not valid."""
     wrong = np.zeros(counts.shape[1], np.bool_)
     try:
-        view = types.view(said)
+        view = types.view(type_names)
     except EventError:
         return ~wrong
     most = dict.fromkeys((*view.mandatory, *view.optional), 1)

@@ -164,7 +164,7 @@ def extended(schema: Schema, rule: Any, definition: Any, limits: Limits = DEFAUL
 
 
 def is_extension(schema: Schema, of: Schema) -> bool:
-    """Return whether rules lead from `of` to `schema`, or the two are equal."""
+    """Return whether `schema` equals `of` or can be reached from it by extensions."""
     if schema == of:
         return True
     if schema.types is None or of.types is None:

@@ -62,7 +62,7 @@ def line_literals(atoms: Iterable[Atom]) -> list[bytes] | None:
 
 
 def _runs(atoms: Iterable[Atom]) -> list[str] | None:
-    """Return the plain runs, in lower case, of which one is in every line that counts; None: not known."""
+    """Return lower-case literals, one of which occurs in every matching line; None if unknown."""
     runs: set[str] = set()
     for atom in atoms:
         if atom.operator not in _LITERAL_OPERATORS:
@@ -77,7 +77,7 @@ def _runs(atoms: Iterable[Atom]) -> list[str] | None:
 
 
 def _plain_run(literal: str) -> str | None:
-    """Return the longest run of a literal that JSON writes as it is; None where that says too little."""
+    """Return the literal's longest run that JSON does not escape, or None if there is no usable one."""
     if _PART_OF_A_FLOAT.fullmatch(literal):
         return None
     runs = _PLAIN_RUN.findall(literal)

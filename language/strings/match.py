@@ -227,7 +227,7 @@ def compile_like(pattern: str, ignore_case: bool = False) -> TextTest:
 
 
 def _placed(piece: list[object]) -> tuple[int, list[tuple[int, str]]]:
-    """Return the characters that a piece takes, and its texts with their places."""
+    """Return a segment's length and its literals with their offsets."""
     size = 0
     literals: list[tuple[int, str]] = []
     for part in piece:

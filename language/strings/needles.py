@@ -104,7 +104,7 @@ def _longest_of_like(pattern: str) -> str:
 def _needles_of_regex(pattern: str, ignore_case: bool) -> Needles:
     """Return the longest literal that every match contains; none if the pattern is not simple.
 
-    RE2 folds by itself, differently beyond ASCII; but what it takes for an ASCII letter folds to the letter.
+    RE2's case folding differs from ours outside ASCII, so folded needles use only ASCII runs.
     """
     is_folded = ignore_case or "(?" in pattern
     pieces = _required_literals(pattern)
@@ -114,9 +114,9 @@ def _needles_of_regex(pattern: str, ignore_case: bool) -> Needles:
 
 
 def _required_literals(pattern: str) -> list[str]:
-    """Return texts that are in every match of an RE2 pattern, as far as its outermost level tells.
+    """Return literals that every match of an RE2 pattern contains, looking only at its top level.
 
-    What is not known for certain gives nothing: alternatives, escapes that take several characters along.
+    Returns nothing for a pattern with alternation or multi-character escapes.
     """
     found: list[str] = []
     run: list[str] = []

@@ -153,7 +153,7 @@ class _Parser:
         return self.atom()
 
     def operands(self) -> list[Expression]:
-        """Read the operands of a connective in front, up to the closing parenthesis."""
+        """Parse the operands of a prefix connective, up to the closing parenthesis."""
         operands: list[Expression] = []
         while not self.accept_sign(")"):
             if operands:
@@ -402,4 +402,4 @@ def _format_constant(constant: Any) -> str:
         return quoted(constant)
     if isinstance(constant, bool):
         return "TRUE" if constant else "FALSE"
-    return repr(constant)  # of a float the shortest digits that bring it back; infinities as inf
+    return repr(constant)  # round-trips floats, including inf

@@ -104,7 +104,7 @@ def error_at(
     """Return an error whose ``picture`` is the line with a caret under `position`."""
     start = max(text.rfind("\n", 0, position) + 1, position - _SNIPPET_SIZE // 2)
     snippet = text[start : start + _SNIPPET_SIZE].partition("\n")[0]
-    snippet = snippet.encode(errors="replace").decode()  # as wide as it was, and can be printed
+    snippet = snippet.encode(errors="replace").decode()  # printable, with the same width
     picture = f"{snippet}\n{' ' * (position - start)}^"
     return TextSyntaxError(condition, seen=seen, remedy=advice or None, position=position, picture=picture)
 
@@ -118,7 +118,7 @@ def check_unicode(text: str) -> None:
 
 
 def quoted(text: str, quote: str = '"') -> str:
-    """Return `text` in quotes, with the escapes that bring it back."""
+    """Quote and escape `text`; the inverse of `unquoted`."""
     body = "".join(_escaped(char, quote) for char in text)
     return f"{quote}{body}{quote}"
 

@@ -153,7 +153,7 @@ def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
 
 
 def list_node_count(member_count: int) -> int:
-    """Return for how many nodes a predicate with a list counts: for its members, and for one at least."""
+    """Return the node count of a list predicate: one per member, and at least one."""
     return max(1, member_count)
 
 

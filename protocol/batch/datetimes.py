@@ -26,7 +26,7 @@ def timestamps_of(
     ----------
     array : datetime64[event_count]
     valid : bool[event_count]
-        Which of them are instants.
+        Which of them are timestamps.
 
     Returns
     -------

@@ -310,7 +310,7 @@ def _is_uniform(events: Sequence[Any]) -> bool:
 
 def _passes(reader: EventReader, name: str, value: Any) -> bool:
     if value is None or type(value) not in _SCALARS:
-        return True  # seen to elsewhere
+        return True  # checked elsewhere
     try:
         reader.check_scalar(name, value)
     except EventError:

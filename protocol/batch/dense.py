@@ -115,7 +115,7 @@ def coalesced_columns(batches: Sequence[Any], size_bytes_max: int) -> DenseColum
 
 
 def _event_count(values: list[npt.NDArray[Any]]) -> int:
-    """Return how long columns are; 0 where they are not alike, or no columns."""
+    """Return the columns' common length, or 0 if they differ or are not one-dimensional."""
     shapes = set(map(_shape_of, values))
     return values[0].shape[0] if len(shapes) == 1 and values[0].ndim == 1 else 0
 
@@ -144,7 +144,7 @@ def _narrow(
 def _block_of(
     names: tuple[Any, ...], rows: list[list[npt.NDArray[Any]]], event_count: int, fitting: int
 ) -> tuple[bytes, int]:
-    """Return the columns as integers of a type, a number in `_SIGNED`, and the number that would fit."""
+    """Encode the columns as type ``_SIGNED[fitting]``; also return the narrowest index that fits."""
     dtype = _SIGNED[fitting][1]
     filled = -(event_count * dtype.itemsize) % _ITEM_BYTES // dtype.itemsize
     size_bytes = len(names) * (event_count + filled) * dtype.itemsize
@@ -174,13 +174,13 @@ def _narrowest(wide: npt.NDArray[np.int64]) -> int:
 
 
 def _last_width(names: tuple[Any, ...]) -> int:
-    """Return the type that was taken for such columns last, a number in `_SIGNED`."""
+    """Return the `_SIGNED` index last used for these columns."""
     known: dict[Any, tuple[int, int]] = _kept.__dict__.setdefault("types", {})
     return known.get(names, (0, 0))[0]
 
 
 def _choose_width(names: tuple[Any, ...], fitting: int) -> int:
-    """Return the type to take, a number in `_SIGNED`, where `fitting` is the narrowest for this batch."""
+    """Choose a `_SIGNED` index of at least `fitting`, narrowing only after `WIDER_BATCHES` batches."""
     known: dict[Any, tuple[int, int]] = _kept.__dict__.setdefault("types", {})
     taken, unneeded = known.get(names, (0, 0))
     if fitting >= taken or unneeded >= WIDER_BATCHES:

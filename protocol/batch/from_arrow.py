@@ -52,7 +52,7 @@ def columns_of_arrow(given: Any) -> Mapping[str, Any] | None:
 def values_of_arrow(
     name: str, given: Any
 ) -> tuple[npt.NDArray[Any] | Utf8Values | list[Any], npt.NDArray[np.bool_] | None]:
-    """Return the values of an Arrow array, and where there are any (None: everywhere).
+    """Return an Arrow array's values and validity mask (None if it has no nulls).
 
     Parameters
     ----------
@@ -63,7 +63,7 @@ def values_of_arrow(
     Raises
     ------
     CallerError
-        No array, or of a type that is not carried.
+        It is not an array, or its type is unsupported.
     """
     arrow = sys.modules["pyarrow"]
     array = given.combine_chunks() if isinstance(given, arrow.ChunkedArray) else given
@@ -78,7 +78,7 @@ def values_of_arrow(
         )
     types = arrow.types
     if types.is_dictionary(array.type):
-        if str(array.type.value_type) in _VIEWS:  # which can be cast and little else
+        if str(array.type.value_type) in _VIEWS:  # view types support little but casting
             kept = array.dictionary.cast(_without_views(array.type.value_type, arrow))
             array = arrow.DictionaryArray.from_arrays(array.indices, kept)
         array = array.dictionary_decode()

@@ -84,7 +84,7 @@ def values_of_pandas(given: Any) -> tuple[Any, npt.NDArray[np.bool_] | None]:
 
 
 def _of_categories(given: Any) -> Any:
-    """Return the category of each value; of a missing one, any."""
+    """Return each value's category; missing values get an arbitrary one."""
     values, _ = values_of_pandas(given.categories)
     if len(values) == 0:
         return np.zeros(len(given), np.int64)

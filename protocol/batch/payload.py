@@ -45,11 +45,11 @@ from pubsub_cluster.protocol.batch.text_columns import Utf8Values, utf8_of_array
 
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
-# What msgspec raises on values it cannot encode, and on bytes that are no document.
+# What msgspec raises for unencodable values and malformed documents.
 ENCODE_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 DECODE_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
-# Integers keep their width, or take the next one that has a sign: less to carry.
+# Send integers at their own width, or as the next wider signed type.
 _INTEGER_TYPES = {
     np.dtype(given): carried
     for given, carried in (
@@ -127,7 +127,7 @@ def json_bytes(data: Buffer | str) -> bytes:
 def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
     """Return a payload of events given as JSON: one array of objects, or one object per line (NDJSON).
 
-    Events are cut apart, not parsed; a line that is no JSON becomes a refused event of its batch.
+    Events are split but not parsed; an invalid line is rejected when the batch is decoded.
 
     Raises
     ------
@@ -225,7 +225,7 @@ def payload_from_columns(columns: Any) -> Payload:
 
 
 class _Column(NamedTuple):
-    """One column: an array of a carried dtype, texts, or a list of Python values, and where it has values."""
+    """A column's values (array, UTF-8 strings or Python list) and validity mask."""
 
     values: npt.NDArray[Any] | Utf8Values | list[Any]
     valid: npt.NDArray[np.bool_] | None
@@ -259,10 +259,10 @@ class _Column(NamedTuple):
         if array.dtype.kind == "M":
             known = ~np.isnat(array)
             valid = known if valid is None else valid & known
-            instants = timestamps_of(array, valid)
-            if isinstance(instants, list):
-                return cls(instants, None)
-            array = instants
+            timestamps = timestamps_of(array, valid)
+            if isinstance(timestamps, list):
+                return cls(timestamps, None)
+            array = timestamps
         if array.dtype.kind == "U" and (texts := utf8_of_array(array)) is not None:
             return cls(texts, valid)
         if array.dtype.kind in "OUT":
@@ -381,7 +381,7 @@ def _plain_value(value: Any) -> Any:
         return value.tolist()
     if is_missing(value):
         return None
-    if isinstance(value, datetime) and value.utcoffset() is not None:  # pandas has a kind of its own
+    if isinstance(value, datetime) and value.utcoffset() is not None:  # pandas.Timestamp is a subclass
         return datetime.combine(value.date(), value.timetz())
     raise TypeError(f"a value of type {type(value).__name__} has no JSON form")
 

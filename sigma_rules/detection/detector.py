@@ -383,6 +383,6 @@ class Detector:
 
 
 def _is_deep(value: Any) -> bool:
-    """Say whether a value is an object, or a list of other than scalars."""
+    """Return whether a value is an object or a list with nested containers."""
     kind = type(value)
     return kind is dict or (kind is list and not _NESTED.isdisjoint(map(type, value)))

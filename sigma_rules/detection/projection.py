@@ -28,7 +28,7 @@ GATE_ATTRIBUTES_MAX = 3
 GATE_SHARE_MIN = 0.1
 """Minimum fraction of rules with a top-level equality on an attribute for it to be a gate attribute."""
 CLASSES_MAX = 4_096
-"""Combinations of gate values that are remembered; beyond it they are worked out anew."""
+"""Size of the cache of source classes."""
 _GATE_OPERATORS = frozenset({Operator.EQ, Operator.IN})
 
 Read = Callable[[Mapping[str, Any]], Values]
@@ -41,14 +41,14 @@ class AnyAttributeFilter:
         self._test = compile_line_filter(atoms)
         literals = line_literals(atoms)
         is_useful = literals and min(map(len, literals)) >= LITERAL_BYTES_MIN
-        self._sieve = LineSieve(literals) if literals and is_useful else None
+        self._prefilter = LineSieve(literals) if literals and is_useful else None
         self._is_empty = not atoms
 
     def passing(self, lines: Sequence[bytes]) -> list[bool]:
         """Return for each line whether one may hold."""
         if self._is_empty or self._test is None:
             return [not self._is_empty] * len(lines)
-        passing = repeat(True) if self._sieve is None else self._sieve.passing(lines)
+        passing = repeat(True) if self._prefilter is None else self._prefilter.passing(lines)
         return [passes and self._test(line) for line, passes in zip(lines, passing, strict=False)]
 
 
@@ -154,7 +154,7 @@ class Projection:
 
 
 def lines_to_take_whole(lines: Sequence[bytes], sources: Sequence[SourceClass | None]) -> set[int]:
-    """Return the lines on which a predicate on any attribute may hold, of those with candidates."""
+    """Return the indices of lines that a candidate's ANY ATTRIBUTE predicate may match."""
     by_test: dict[AnyAttributeFilter, list[int]] = {}
     for i, source in enumerate(sources):
         if source is not None and source.candidates:
@@ -175,7 +175,7 @@ def text_of(values: Sequence[Any]) -> bytes:
 
 
 def roots_of(name: str) -> Iterator[str]:
-    """Return the names that an object may have which holds the attribute: ``a`` and ``a.b`` for ``a.b.c``."""
+    """Yield the dotted prefixes of a name: ``a`` and ``a.b`` for ``a.b.c``."""
     at = name.find(".")
     while at >= 0:
         yield name[:at]
@@ -203,7 +203,7 @@ def attributes_of(expression: Expression) -> frozenset[str | None]:
 
 
 def conjuncts(expression: Expression) -> Iterator[Expression]:
-    """Return what must all hold for an expression to hold."""
+    """Yield an expression's top-level conjuncts."""
     if isinstance(expression, And):
         for child in expression.children:
             yield from conjuncts(child)

@@ -50,7 +50,7 @@ class BookRule(NamedTuple):
     window: tuple[int | None, int | None] = UNBOUNDED
 
     def is_valid_at(self, now_us: int) -> bool:
-        """Say whether it is valid at a time, microseconds since the epoch."""
+        """Return whether the rule is valid at `now_us`, in microseconds since the epoch."""
         return is_valid_at(self.window, now_us)
 
 
@@ -132,7 +132,7 @@ class RuleBook:
 
 
 def is_valid_at(window: tuple[int | None, int | None], now_us: int) -> bool:
-    """Say whether a time, microseconds since the epoch, is within a window; None: unbounded."""
+    """Return whether `now_us` is within the window; a bound of None is unbounded."""
     begin, end = window
     return (begin is None or begin <= now_us) and (end is None or now_us < end)
 
@@ -143,7 +143,7 @@ def level_rank(level: str) -> int:
 
 
 def is_sigma(path: Path) -> bool:
-    """Say whether rules at a path are Sigma's: a folder, an archive, or YAML by its name."""
+    """Return whether a path looks like Sigma rules: a folder, a zip archive or a YAML file."""
     return path.is_dir() or path.suffix.lower() in SIGMA_SUFFIXES
 
 
