@@ -1,7 +1,7 @@
 """Validates attribute domains with native Spark column expressions.
 
 Each raw column yields a value column (null where invalid) and a reason column with the same messages as
-`language.schema.events`. No data is sent to Python.
+`language.events`. No data is sent to Python.
 
 Text from untyped files (CSV) is parsed first: integers may be written as 2.0, floats round to the nearest
 double, and booleans are true or false in any case. Strings from typed sources are never parsed as numbers.
