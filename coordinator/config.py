@@ -17,9 +17,7 @@ from pubsub_cluster.system.entry_points import engine_plugin
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
 DOUBLINGS_MAX = 16  # caps exponential backoff, which would otherwise overflow a float
-EVENTS_PER_BATCH_CEILING = (
-    1 << 20
-)  # `coordinator.notifications.shard_merge` orders (event, handle) in 64 bits
+EVENTS_PER_BATCH_CEILING = 1 << 20  # the shard merge packs (event, handle) into 64 bits
 MINIMUMS: dict[str, float] = {
     "slab_chunks": 2,
     "result_slot_bytes": 4_096,

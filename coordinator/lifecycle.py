@@ -45,7 +45,7 @@ def run_coordinator(
         if status != AGAIN:
             return status
         on_ready = None
-        team = lives[0].scheduler.crew.team
-        config = replace(config, shards=team.shards, replicas=team.replica_count)
+        pool = lives[0].scheduler.pool_manager.pool
+        config = replace(config, shards=pool.shards, replicas=pool.replica_count)
         lives = []
         gc.collect()  # reference cycles would keep the old segments mapped

@@ -149,8 +149,8 @@ class Resources:
         SegmentError
             Shared memory is too small; nothing is allocated.
         """
-        seats = [idx for idx in range(WORKERS_MAX) if idx not in self.results][:count]
-        if len(seats) < count:
+        indices = [idx for idx in range(WORKERS_MAX) if idx not in self.results][:count]
+        if len(indices) < count:
             raise LimitError(
                 "too many workers: old and new workers both run during a resize",
                 seen=len(self.results) + count,
@@ -159,16 +159,16 @@ class Resources:
                 limit_name="WORKERS_MAX",
             )
         try:
-            for idx in seats:
+            for idx in indices:
                 self.results[idx] = ResultSlots.create(
                     self.owner, TASKS_PER_WORKER_MAX, self.config.result_slot_bytes, self._next_segment
                 )
                 self._next_segment += 1
         except SegmentError:
-            for idx in seats:
+            for idx in indices:
                 self.release_worker_slot(idx)
             raise
-        return seats
+        return indices
 
     @fault_point("seat.give")
     def release_worker_slot(self, worker_idx: int) -> None:
@@ -182,7 +182,7 @@ class Resources:
         """Return a worker's set-up message."""
         return worker_wire.Setup(
             worker.shard_idx,
-            worker.team.shards,
+            worker.pool.shards,
             self.catalogue.name,
             self.slab.name,
             self.results[worker.worker_idx].name,

@@ -146,7 +146,7 @@ class Coordinator:
         self._open_handlers()
 
     def _open_background_work(self, given_schema: Schema) -> None:
-        self.knobs = RuntimeSettings(
+        self.runtime_settings = RuntimeSettings(
             config=self.config,
             backend=self.backend,
             tuner=self.tuner,
@@ -161,14 +161,14 @@ class Coordinator:
             scheduler=self.scheduler,
             registry=self.registry,
             tuner=self.tuner,
-            knobs=self.knobs,
+            runtime_settings=self.runtime_settings,
             self_check=self.self_check,
             groups=self.groups,
             multicast=self.multicast,
             carry_out=self.carry_out,
             is_publishing=self._is_publishing,
         )
-        self.keeper = MaintenanceService(
+        self.maintenance = MaintenanceService(
             config=self.config,
             resources=self.resources,
             store=self.store,
@@ -177,7 +177,7 @@ class Coordinator:
             given_schema=given_schema,
             jobs=self._jobs,
             restart=self.restart,
-            take_statistics=self.knobs.take_statistics,
+            take_statistics=self.runtime_settings.take_statistics,
         )
 
     def _open_handlers(self) -> None:
@@ -205,7 +205,7 @@ class Coordinator:
             self.frontend.send,
             self.publishing.kept,
         )
-        self.change_answers = ChangeHandler(
+        self.change_handler = ChangeHandler(
             resources=self.resources,
             frontend=self.frontend,
             window=self.window,
@@ -215,7 +215,7 @@ class Coordinator:
             retained=self.retained,
             is_publishing=self.publishing.is_in_use,
         )
-        self.changes = self.change_answers.desk
+        self.changes = self.change_handler.queue
         self._listen_handler = ListenHandler(config=self.config, delivery=self.delivery, durable=self.durable)
         self._schema_handler = SchemaHandler(
             config=self.config,
@@ -231,8 +231,8 @@ class Coordinator:
             config=self.config,
             scheduler=self.scheduler,
             tuner=self.tuner,
-            knobs=self.knobs,
-            keeper=self.keeper,
+            runtime_settings=self.runtime_settings,
+            maintenance=self.maintenance,
             layouts=self.layouts,
             multicast=self.multicast,
         )
@@ -249,7 +249,7 @@ class Coordinator:
             self.carry_out(self.scheduler.start())
             self.backend.spawn(TUNER, 0.0)
             self._spawn_due(time.monotonic())  # workers start up during recovery
-            self.keeper.recover(self._attend_children)
+            self.maintenance.recover(self._attend_children)
             self.store.start()
             self.durable.start()
             if (built := prebuilt_layout(self.resources, self.store, self.registry)) is not None:
@@ -263,7 +263,7 @@ class Coordinator:
             drained_s = time.monotonic() + DRAIN_S_MAX
             while not (self.changes.idle and self.publishing.idle) and time.monotonic() < drained_s:
                 self._serve_once()
-            return AGAIN if self.keeper.exchange() and not self._stop_asked else 0
+            return AGAIN if self.maintenance.exchange() and not self._stop_asked else 0
         finally:
             self._close()
             log.info("stopped after %.1f s", time.monotonic() - self.started_s, extra=event("stopped"))
@@ -340,7 +340,7 @@ class Coordinator:
         self._spawn_due(now_s)
         self.building.fold(self.batches.clock_us, now_s)
         self.building.form_groups(now_s)
-        self.keeper.tick(now_s)
+        self.maintenance.tick(now_s)
         self.refusals.tick(now_s)
 
     def _close(self) -> None:
@@ -354,7 +354,7 @@ class Coordinator:
             steps.callback(self.changes.committed, math.inf)
             steps.callback(self.store.close)
             steps.callback(self.backend.close)
-            steps.callback(self.keeper.close)
+            steps.callback(self.maintenance.close)
 
     @fault_point("client.message")
     def _on_client(
@@ -389,7 +389,7 @@ class Coordinator:
         header = message.header
         match Op(message.op):
             case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE as op:
-                return self.change_answers.submit(identity, message, op)
+                return self.change_handler.submit(identity, message, op)
             case Op.LISTEN | Op.UNLISTEN | Op.ACKNOWLEDGE | Op.FORGET as op:
                 return self._listen_handler.answer(identity, message, op)
             case Op.DESCRIBE:
@@ -414,10 +414,12 @@ class Coordinator:
             case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
                 if op is Op.RESTORE:  # its subscriptions may be outside the engine's language
                     needs_layout_engine(self.config, "cannot restore a backup")
-                job = self.keeper.submit(op.value, message.request, header.get("path"), header.get("sample"))
+                job = self.maintenance.submit(
+                    op.value, message.request, header.get("path"), header.get("sample")
+                )
                 return Reply({"job": job.number})
             case Op.JOB:
-                return Reply(self.keeper.job(header["job"]))
+                return Reply(self.maintenance.job(header["job"]))
             case Op.STOP:
                 self.stop()
         return Reply({})  # also the reply to a ping
@@ -436,7 +438,7 @@ class Coordinator:
             "durable_receivers": self.durable.status(),
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),
-            "durable": self.keeper.status(),
+            "durable": self.maintenance.status(),
             "encoder": self.layouts.encoder(),
         }
 

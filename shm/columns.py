@@ -11,19 +11,18 @@ from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES, Column
 
 PAGE_PATH = Path(__file__).resolve().parents[1] / "docs" / "internals" / "shared-memory.md"
 
-_HEAD = """# What lies where in shared memory
+_HEAD = """# Shared-memory formats
 
 Generated from `shm/segments/columns.py` by `python -m pubsub_cluster.shm.columns`; do not edit.
 
-Every segment is called `pubsub-<cluster>-<pid>-<start>-<kind>-<generation>` and starts with a stamp of
-64 bytes (`shm/segments/header.py`): magic, layout version (a checksum of the tables below),
-byte order, generation,
-owner's pid and start time, kind, payload size. Behind it lie the family's lengths, int64 each, in the order
-given. Offsets follow from the lengths alone (`shm/segments/column_plan.py`). Items are in native byte order.
+Segments are named `pubsub-<cluster>-<pid>-<start>-<kind>-<generation>`. Each starts with a 64-byte header
+(`shm/segments/header.py`): magic, layout version (a checksum of the column definitions), byte order,
+generation, the owner's pid and start time, kind and payload size. The lengths listed for its kind follow as
+int64 values, and determine all column offsets (`shm/segments/column_plan.py`). Data is in native byte order.
 
-Neither CPython nor Numba has a portable release store, so nothing here is published by a store: a reader
-looks at what a message has told it of, and the column *ordered by* says which. Words that change in place
-are single-writer hints of 8 aligned bytes.
+Neither CPython nor Numba has a portable release store, so messages provide the synchronisation: a reader
+accesses only data that a message has announced. *Ordered by* names the mechanism for each column. Values
+that change in place are aligned 8-byte words with a single writer, and other processes treat them as hints.
 """
 
 

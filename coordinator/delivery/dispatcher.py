@@ -146,36 +146,36 @@ class Dispatcher:
         BusyError, LimitError, StoreError
             The durable notifications cannot be stored; nothing was sent.
         """
-        told = build_notifications(merged, self.listeners, catalogue, owner_count)
-        if told is None:
+        notified = build_notifications(merged, self.listeners, catalogue, owner_count)
+        if notified is None:
             return 0
-        events = told.events.tolist()
+        events = notified.events.tolist()
         event_json = dict(zip(events, events_json(events), strict=True))
         try:
-            record = self._keep(told, catalogue, publisher, batch_id, event_json) if self.keeps else 0
+            record = self._keep(notified, catalogue, publisher, batch_id, event_json) if self.keeps else 0
         except PubSubError:
-            self.listeners.uncount(told.number)
+            self.listeners.uncount(notified.number)
             raise
         fields = {"publisher": publisher, "batch_id": batch_id}
-        gone = self.multicast.send(told, catalogue, fields, event_json, locate, self.counters)
-        self._tell_the_others(told, gone, catalogue, fields, event_json)
+        gone = self.multicast.send(notified, catalogue, fields, event_json, locate, self.counters)
+        self._unicast_rest(notified, gone, catalogue, fields, event_json)
         return record
 
-    def _tell_the_others(
+    def _unicast_rest(
         self,
-        told: NotificationBatch,
+        notified: NotificationBatch,
         gone: Bools,
         catalogue: CatalogueReader,
         fields: dict[str, Any],
         event_json: Texts,
     ) -> None:
         """Unicast the notifications that multicast did not cover."""
-        heard = gone * self.multicast.membership.joined_counts(told.number)
+        heard = gone * self.multicast.membership.joined_counts(notified.number)
         self.sent += int(heard.sum())
         room_bytes = NOTIFIED_SIZE_BYTES_MAX
-        chosen = np.flatnonzero(heard < self.listeners.listener_counts[told.number])
-        for number, entries in _by_number(told, chosen):
-            body, size_bytes = _body(told, entries, catalogue, event_json)
+        chosen = np.flatnonzero(heard < self.listeners.listener_counts[notified.number])
+        for number, entries in _by_number(notified, chosen):
+            body, size_bytes = _body(notified, entries, catalogue, event_json)
             alone = [one for one, entry in zip(body, entries, strict=True) if not gone[entry]]
             for listener in list(self.listeners.heard(number).listeners.values()):
                 has_joined = self.multicast.membership.has_joined(listener.identity, number)
@@ -189,7 +189,7 @@ class Dispatcher:
 
     def _keep(
         self,
-        told: NotificationBatch,
+        notified: NotificationBatch,
         catalogue: CatalogueReader,
         publisher: str,
         batch_id: str,
@@ -199,11 +199,11 @@ class Dispatcher:
         assert self.durable is not None
         places: dict[int, int] = {}
         parts: dict[str, list[Entry]] = {}
-        for number, entries in _by_number(told, np.flatnonzero(self.listeners.is_kept[told.number])):
+        for number, entries in _by_number(notified, np.flatnonzero(self.listeners.is_kept[notified.number])):
             part = parts[self.listeners.heard(number).owner] = []
             for entry in entries:
-                place = places.setdefault(int(told.event[entry]), len(places))
-                part.append(Entry(place, *_matches(told, entry, catalogue)))
+                place = places.setdefault(int(notified.event[entry]), len(places))
+                part.append(Entry(place, *_matches(notified, entry, catalogue)))
         if not parts:
             return 0
         body = Body([(event_idx, event_json[event_idx]) for event_idx in places], parts)
@@ -212,8 +212,8 @@ class Dispatcher:
     def _push(
         self, listener: Listener, number: int, fields: dict[str, Any], body: list[dict[str, Any]]
     ) -> None:
-        told = {"owner": listener.owner, "dropped": listener.dropped, "events": body}
-        frames = notify_frames({**told, **fields})
+        notified = {"owner": listener.owner, "dropped": listener.dropped, "events": body}
+        frames = notify_frames({**notified, **fields})
         try:
             accepted = self._send(listener.identity, frames)
         except ConnectionError:
@@ -234,29 +234,29 @@ class Dispatcher:
         self.counters.dropped(number, notifications)
 
 
-def _by_number(told: NotificationBatch, chosen: I8) -> Iterator[tuple[int, list[int]]]:
+def _by_number(notified: NotificationBatch, chosen: I8) -> Iterator[tuple[int, list[int]]]:
     """Yield each owner number with its selected entries, in order."""
-    order = chosen[np.argsort(told.number[chosen], kind="stable")]
+    order = chosen[np.argsort(notified.number[chosen], kind="stable")]
     if not len(order):
         return
-    numbers, starts = np.unique(told.number[order], return_index=True)
+    numbers, starts = np.unique(notified.number[order], return_index=True)
     for number, entries in zip(numbers.tolist(), np.split(order, starts[1:]), strict=True):
         yield number, entries.tolist()
 
 
 def _body(
-    told: NotificationBatch, entries: list[int], catalogue: CatalogueReader, event_json: Texts
+    notified: NotificationBatch, entries: list[int], catalogue: CatalogueReader, event_json: Texts
 ) -> tuple[list[dict[str, Any]], int]:
     """Return the events of a push and about how many bytes they take."""
     body: list[dict[str, Any]] = []
     size_bytes = 0
     for entry in entries:
-        event_idx = int(told.event[entry])
-        handles, ids = _matches(told, entry, catalogue)
+        event_idx = int(notified.event[entry])
+        handles, ids = _matches(notified, entry, catalogue)
         body.append(
             {
                 "event_index": event_idx,
-                "sequence": int(told.sequence[entry]),
+                "sequence": int(notified.sequence[entry]),
                 "handles": handles,
                 "ids": ids,
                 "event": orjson.Fragment(event_json[event_idx]),
@@ -266,8 +266,10 @@ def _body(
     return body, size_bytes
 
 
-def _matches(told: NotificationBatch, entry: int, catalogue: CatalogueReader) -> tuple[list[int], list[str]]:
+def _matches(
+    notified: NotificationBatch, entry: int, catalogue: CatalogueReader
+) -> tuple[list[int], list[str]]:
     """Return handles and ids of an entry."""
-    matches = slice(int(told.offsets[entry]), int(told.offsets[entry + 1]))
-    ids = [catalogue.subscription_id(row) for row in told.rows[matches].tolist()]
-    return told.handles[matches].tolist(), ids
+    matches = slice(int(notified.offsets[entry]), int(notified.offsets[entry + 1]))
+    ids = [catalogue.subscription_id(row) for row in notified.rows[matches].tolist()]
+    return notified.handles[matches].tolist(), ids

@@ -176,7 +176,7 @@ class RetainedService:
         self,
         made: list[tuple[int, Change]],
         results: list[dict[str, Any]],
-        told_max: int,
+        retained_max: int,
         answer: Callable[[], None],
     ) -> None:
         """Add matching retained events to the results of new subscriptions, then call `answer`.
@@ -186,7 +186,7 @@ class RetainedService:
         made : list of (int, Change)
             Index of the result, and the change.
         results : list of dict
-        told_max : int
+        retained_max : int
             Maximum events per subscription.
         answer : callable
         """
@@ -202,7 +202,7 @@ class RetainedService:
             answer()
             return
         items = [item for _, item in wanted]
-        message = wire.Ask(next(self._number), now_us, told_max, items)
+        message = wire.Ask(next(self._number), now_us, retained_max, items)
         question = RetainedQuery(message, [result for result, _ in wanted], set(self._open), answer)
         self._questions += 1
         if self._questions > QUESTIONS_MAX:

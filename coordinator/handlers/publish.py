@@ -51,14 +51,14 @@ class PublishHandler:
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
 
     def __post_init__(self) -> None:
-        self.intake = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
+        self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._held: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = -math.inf
 
     @property
     def idle(self) -> bool:
         """True when every accepted publication is answered."""
-        return not self.batches.open and not len(self.intake) and not self._held
+        return not self.batches.open and not len(self.publish_queue) and not self._held
 
     def is_in_use(self, now_s: float) -> bool:
         """Return whether a publication is in flight or was accepted recently."""
@@ -84,7 +84,7 @@ class PublishHandler:
             if publication.valid_until is not None:
                 self.retained.admit()
             if publication.small:
-                self.intake.add(publication)
+                self.publish_queue.add(publication)
             else:
                 self.batches.check_turn(key[1])
                 self._place([publication], now_s, key[1])
@@ -97,8 +97,8 @@ class PublishHandler:
 
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity; reply with an error on failure."""
-        while len(self.intake) and self.batches.has_chunk and self.scheduler.has_room:
-            group = self.intake.take()
+        while len(self.publish_queue) and self.batches.has_chunk and self.scheduler.has_room:
+            group = self.publish_queue.take()
             try:
                 self._place(group, now_s)
             except PubSubError as error:
@@ -159,7 +159,7 @@ class PublishHandler:
         batch = self.batches.close(batch_no)
         self.retained.closed(batch_no)
         self.resources.slab.release(batch.chunk_idx)
-        self.intake.put_back(batch.group)
+        self.publish_queue.put_back(batch.group)
 
     def kept(self, record: int, error: StoreError | None) -> None:
         """Send the reply that was waiting for an outbox commit."""

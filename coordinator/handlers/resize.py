@@ -31,11 +31,11 @@ def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, head
             limit=WORKERS_MAX,
             limit_name="WORKERS_MAX",
         )
-    seats = resources.allocate_worker_slots(scheduler.crew.missing(shards, replicas))
+    indices = resources.allocate_worker_slots(scheduler.pool_manager.missing(shards, replicas))
     try:
-        carry_out(scheduler.resize(shards, replicas, seats))
+        carry_out(scheduler.resize(shards, replicas, indices))
     except PubSubError:
-        for worker_idx in seats:
+        for worker_idx in indices:
             resources.release_worker_slot(worker_idx)
         raise
 

@@ -56,17 +56,17 @@ def matching_status(
         }
         for _, worker in sorted(scheduler.workers.items())
     ]
-    team, resizing = scheduler.crew.team, scheduler.crew.resizing
+    pool, resizing = scheduler.pool_manager.pool, scheduler.pool_manager.resizing
     return {
         "cluster_id": resources.cluster_id,
         "pid": resources.owner.pid,
         "endpoint": resources.client_endpoint,
         "data_dir": str(resources.data_dir),
         "engine": resources.config.engine,
-        "shards": team.shards,
-        "replicas": team.replica_count,
+        "shards": pool.shards,
+        "replicas": pool.replica_count,
         "resizing": {"shards": resizing[0], "replicas": resizing[1]} if resizing else None,
-        "leaving": len(scheduler.crew.leaving),
+        "leaving": len(scheduler.pool_manager.leaving),
         "version": registry.version,
         "generation": scheduler.current,
         "subscriptions": registry.live_count,

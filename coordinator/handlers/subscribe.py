@@ -35,7 +35,7 @@ class ChangeHandler:
 
     def __post_init__(self) -> None:
         recalled = RecoveredRequests(self.store, self.registry.answer_of)
-        self.desk = ChangeQueue(
+        self.queue = ChangeQueue(
             self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
         )
 
@@ -55,7 +55,7 @@ class ChangeHandler:
             return None
         try:
             items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
-            self.desk.submit(identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT))
+            self.queue.submit(identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT))
         except Exception:
             self.window.finish(key, Reply({}), keep=False)  # not in progress any more
             raise

@@ -24,8 +24,8 @@ class TuneHandler:
     config: ClusterConfig
     scheduler: Scheduler
     tuner: TunerState
-    knobs: RuntimeSettings
-    keeper: MaintenanceService
+    runtime_settings: RuntimeSettings
+    maintenance: MaintenanceService
     layouts: LayoutReports
     multicast: Multicast
 
@@ -40,22 +40,22 @@ class TuneHandler:
                 self.tuner.policy.asked = True
                 return {"asked": True, "generation": self.scheduler.current}
             case "set":
-                self.knobs.set(header.get("name"), header.get("value"))
+                self.runtime_settings.set(header.get("name"), header.get("value"))
             case "freeze" | "thaw" as action:
-                self.knobs.freeze(action == "freeze")
+                self.runtime_settings.freeze(action == "freeze")
             case "import_statistics":
-                return {"job": self.keeper.submit("statistics", request, header.get("path")).number}
+                return {"job": self.maintenance.submit("statistics", request, header.get("path")).number}
             case "clear_statistics":
-                self.knobs.take_statistics(None)
+                self.runtime_settings.take_statistics(None)
             case action:
                 raise ProtocolError("unknown tune action", seen=action, limit=list(TUNE_ACTIONS))
-        return {"settings": self.knobs.told()}
+        return {"settings": self.runtime_settings.told()}
 
     def _tuning(self) -> dict[str, Any]:
         scheduler, policy = self.scheduler, self.tuner.policy
         current = scheduler.generations[scheduler.current]
         shard_cost: dict[int, int] = {}
-        for shard_idx in current.shard_of_partition(scheduler.crew.team.shards):
+        for shard_idx in current.shard_of_partition(scheduler.pool_manager.pool.shards):
             shard_cost[shard_idx] = shard_cost.get(shard_idx, 0) + 1
         return {
             "generation": scheduler.current,
@@ -66,8 +66,8 @@ class TuneHandler:
             "kernel_us_per_task": round(policy.base_us, 1),
             "delta_us_per_task": round(policy.delta_us, 1),
             "sampled_events": policy.sample_count,
-            "settings": self.knobs.told(),
-            "statistics": self.knobs.statistics(),
+            "settings": self.runtime_settings.told(),
+            "statistics": self.runtime_settings.statistics(),
             "constants": self.tuner.constants,
             "delivery": _delivery(self.multicast),
             "partitions_per_shard": {str(shard): count for shard, count in sorted(shard_cost.items())},

@@ -67,7 +67,7 @@ class Generations:
         return out
 
     def _attach(self, worker: Worker, generation: Generation) -> SendWorker:
-        shard_of_partition = generation.shard_of_partition(worker.team.shards)
+        shard_of_partition = generation.shard_of_partition(worker.pool.shards)
         mine = bytes(1 if shard == worker.shard_idx else 0 for shard in shard_of_partition)
         named = generation.number, generation.segment or "", generation.base_counts
         message = wire.AttachLayout(*named, mine, generation.catalogue)

@@ -20,13 +20,15 @@ class Generation:
     partition_cost: list[float] = field(default_factory=list)
     catalogue: str = ""  # the segment whose rows it holds
     bound_batches: int = 0
-    dealt: dict[int, bytes] = field(default_factory=dict)  # the shard of each partition, by number of shards
+    assignments: dict[int, bytes] = field(
+        default_factory=dict
+    )  # the shard of each partition, by number of shards
 
     def shard_of_partition(self, shards: int) -> bytes:
         """Return the shard of each partition for a given shard count."""
-        if shards not in self.dealt:
-            self.dealt[shards] = bytes(assign_partitions(self.partition_cost, shards))
-        return self.dealt[shards]
+        if shards not in self.assignments:
+            self.assignments[shards] = bytes(assign_partitions(self.partition_cost, shards))
+        return self.assignments[shards]
 
 
 def assign_partitions(partition_cost: Sequence[float], shard_count: int) -> list[int]:

@@ -70,8 +70,8 @@ class Scheduler(Generations):
     ) -> None:
         self.task_timeout_s = task_timeout_s
         self.idle_silence_s = max(task_timeout_s, worker_silence_s)
-        self.crew = PoolManager(shards, replicas)
-        super().__init__(self.crew.workers, catalogue)
+        self.pool_manager = PoolManager(shards, replicas)
+        super().__init__(self.pool_manager.workers, catalogue)
         self.batches: dict[int, Batch] = {}
         self._next_task_id = 1
         self._next_batch_no = 1
@@ -137,12 +137,12 @@ class Scheduler(Generations):
                     limit=KILLS_PER_TASK_MAX - 1,
                     remedy="The batch is saved in the poison folder of the data directory; include it in a "
                     "bug report.",
-                    story=list(worker.story)[-8:],
+                    history=list(worker.history)[-8:],
                 )
             if batch.error is None:
                 batch.waiting.add(worker.shard_idx)
         requeued = [run.batch_no for run in runs if self.batches[run.batch_no].error is None]
-        worker.team.queues[worker.shard_idx].put_back(requeued)
+        worker.pool.queues[worker.shard_idx].put_back(requeued)
         ended = [run.batch_no for run in runs]
         worker.running.clear()
         worker.alive = worker.greeted = worker.ready = False
@@ -152,8 +152,8 @@ class Scheduler(Generations):
         worker.tell(now_s, f"died at task {at_task}")
         for batch_no in ended:
             out += self._finish_if_over(batch_no)
-        if self.crew.is_over(worker):
-            self.crew.gone(worker)
+        if self.pool_manager.is_over(worker):
+            self.pool_manager.gone(worker)
             out.append(WorkerGone(worker_idx))
         else:
             doublings = min(max(0, worker.quick_deaths - 1), DOUBLINGS_MAX)
@@ -174,13 +174,13 @@ class Scheduler(Generations):
 
     # ---- resizing ------------------------------------------------------------------------------
 
-    def resize(self, shards: int, replicas: int, seats: list[int]) -> list[Instruction]:
+    def resize(self, shards: int, replicas: int, indices: list[int]) -> list[Instruction]:
         """Change the number of workers; accepted batches finish on their original pool.
 
         Parameters
         ----------
         shards, replicas : int
-        seats : list of int
+        indices : list of int
             Free worker indices; `PoolManager.missing` gives the number needed.
 
         Raises
@@ -188,7 +188,7 @@ class Scheduler(Generations):
         BusyError
             Workers of the last resize are still stopping.
         """
-        new = self.crew.resize(shards, replicas, seats)
+        new = self.pool_manager.resize(shards, replicas, indices)
         spawned: list[Instruction] = [
             SpawnWorker(worker.worker_idx, number * STARTS_APART_S, gently=True)
             for number, worker in enumerate(new)
@@ -196,17 +196,17 @@ class Scheduler(Generations):
         return spawned + self._dismiss()
 
     def _take_over(self) -> list[Instruction]:
-        team = self.crew.next_team
-        if team is None or not all(w.ready and self.current in w.attached for w in team.members):
+        pool = self.pool_manager.next_pool
+        if pool is None or not all(w.ready and self.current in w.attached for w in pool.members):
             return []
-        self.crew.take_over()
-        return [Resized(team.shards, team.replica_count)]
+        self.pool_manager.take_over()
+        return [Resized(pool.shards, pool.replica_count)]
 
     def _dismiss(self) -> list[Instruction]:
         out: list[Instruction] = []
-        for worker in self.crew.dispensable():
+        for worker in self.pool_manager.dispensable():
             if not worker.alive:
-                self.crew.gone(worker)
+                self.pool_manager.gone(worker)
                 out.append(WorkerGone(worker.worker_idx))
             elif worker.ready:
                 out.append(SendWorker(worker.worker_idx, wire.Shutdown()))
@@ -288,12 +288,12 @@ class Scheduler(Generations):
         """
         batch_no = self._next_batch_no
         self._next_batch_no += 1
-        team = self.crew.team
-        shards = set(range(team.shards))
-        self.batches[batch_no] = Batch(batch_no, team, self.current, moment, chunk_idx, shards, is_group)
+        pool = self.pool_manager.pool
+        shards = set(range(pool.shards))
+        self.batches[batch_no] = Batch(batch_no, pool, self.current, moment, chunk_idx, shards, is_group)
         self.generations[self.current].bound_batches += 1
-        team.bound_batches += 1
-        for queue in team.queues:
+        pool.bound_batches += 1
+        for queue in pool.queues:
             queue.append(line, batch_no)
         return batch_no, self._schedule(now_s)
 
@@ -303,9 +303,9 @@ class Scheduler(Generations):
 
         Only one is queued at a time, so that the remaining publications coalesce further.
         """
-        team, current = self.crew.team, self.current
-        for shard_idx, queue in enumerate(team.queues):
-            if None in queue or (not queue and team.idlest(shard_idx, current) is None):
+        pool, current = self.pool_manager.pool, self.current
+        for shard_idx, queue in enumerate(pool.queues):
+            if None in queue or (not queue and pool.idlest(shard_idx, current) is None):
                 return False
         return True
 
@@ -357,27 +357,27 @@ class Scheduler(Generations):
             return []
         if batch.error is not None:
             for shard_idx in batch.waiting:
-                batch.team.queues[shard_idx].remove(batch_no)
+                batch.pool.queues[shard_idx].remove(batch_no)
             batch.waiting.clear()
         if batch.waiting or batch.running:
             return []
         del self.batches[batch_no]
         self.generations[batch.generation].bound_batches -= 1
-        batch.team.bound_batches -= 1
+        batch.pool.bound_batches -= 1
         return [_verdict(batch), *self._retire()]
 
     def _schedule(self, now_s: float) -> list[Instruction]:
         out: list[Instruction] = []
-        for team in self.crew.teams:
-            for shard_idx, queue in enumerate(team.queues):
+        for pool in self.pool_manager.pools:
+            for shard_idx, queue in enumerate(pool.queues):
                 while queue:
                     batch = self.batches[queue.head]
-                    worker = team.idlest(shard_idx, batch.generation)
+                    worker = pool.idlest(shard_idx, batch.generation)
                     if worker is None:
                         break
                     queue.pop()
                     out.append(self._begin_run(worker, batch, now_s))
-        return out + self._dismiss() if self.crew.leaving else out
+        return out + self._dismiss() if self.pool_manager.leaving else out
 
     def _begin_run(self, worker: Worker, batch: Batch, now_s: float) -> SendWorker:
         run = TaskAttempt(self._next_task_id, batch.batch_no, worker.free_slots.pop())

@@ -33,7 +33,7 @@ class Worker:
     """What the scheduler knows of one worker."""
 
     worker_idx: int
-    team: WorkerPool
+    pool: WorkerPool
     shard_idx: int
     replica_idx: int
     alive: bool = False
@@ -49,16 +49,16 @@ class Worker:
     heard_at_s: float = 0.0
     surplus: bool = False  # takes no more tasks and leaves after those it has
     dismissed: bool = False  # asked to exit, so its death is expected
-    story: deque[str] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
+    history: deque[str] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
 
     @property
     def place(self) -> int:
         """Zero-based position in its pool."""
-        return self.replica_idx * self.team.shards + self.shard_idx
+        return self.replica_idx * self.pool.shards + self.shard_idx
 
     def tell(self, now_s: float, what: str) -> None:
         """Append to the worker's diagnostic history."""
-        self.story.append(f"{now_s:.6f} {what}")
+        self.history.append(f"{now_s:.6f} {what}")
 
 
 @dataclass(slots=True, eq=False)
@@ -96,12 +96,12 @@ class WorkerPool:
         """Replicas of each shard."""
         return len(self.replicas[0])
 
-    def grow(self, replicas: int, seats: list[int]) -> list[Worker]:
-        """Grow to `replicas` using the worker indices `seats`; return the new workers."""
+    def grow(self, replicas: int, indices: list[int]) -> list[Worker]:
+        """Grow to `replicas` using the worker indices `indices`; return the new workers."""
         new: list[Worker] = []
         for replica_idx in range(self.replica_count, replicas):
             for shard_idx, workers in enumerate(self.replicas):
-                worker = Worker(seats[len(new)], self, shard_idx, replica_idx)
+                worker = Worker(indices[len(new)], self, shard_idx, replica_idx)
                 workers.append(worker)
                 new.append(worker)
         return new
@@ -134,11 +134,11 @@ class PoolManager:
 
     Attributes
     ----------
-    team : WorkerPool
+    pool : WorkerPool
         The active pool.
-    next_team : WorkerPool or None
+    next_pool : WorkerPool or None
         Becomes active when all its workers are ready.
-    teams : list of WorkerPool
+    pools : list of WorkerPool
         All pools that still have workers.
     workers : dict of int to Worker
     leaving : list of Worker
@@ -146,26 +146,26 @@ class PoolManager:
     """
 
     def __init__(self, shards: int, replicas: int) -> None:
-        self.team = WorkerPool.of(shards)
-        self.next_team: WorkerPool | None = None
-        self.teams = [self.team]
+        self.pool = WorkerPool.of(shards)
+        self.next_pool: WorkerPool | None = None
+        self.pools = [self.pool]
         self.leaving: list[Worker] = []
-        new = self.team.grow(replicas, list(range(shards * replicas)))
+        new = self.pool.grow(replicas, list(range(shards * replicas)))
         self.workers = {worker.worker_idx: worker for worker in new}
 
     @property
     def resizing(self) -> tuple[int, int] | None:
         """Shards and replicas of the next pool, or None."""
-        return (self.next_team.shards, self.next_team.replica_count) if self.next_team else None
+        return (self.next_pool.shards, self.next_pool.replica_count) if self.next_pool else None
 
     def missing(self, shards: int, replicas: int) -> int:
         """Return how many new workers a resize needs."""
         if (shards, replicas) == self.resizing:
             return 0
-        have = len(self.team.members) if shards == self.team.shards else 0
+        have = len(self.pool.members) if shards == self.pool.shards else 0
         return max(0, shards * replicas - have)
 
-    def resize(self, shards: int, replicas: int, seats: list[int]) -> list[Worker]:
+    def resize(self, shards: int, replicas: int, indices: list[int]) -> list[Worker]:
         """Begin a resize; return the new workers. See `Scheduler.resize`."""
         if (shards, replicas) == self.resizing:
             return []
@@ -176,28 +176,28 @@ class PoolManager:
                 remedy="Retry after `retry_after_s`.",
                 retry_after_s=LEAVING_RETRY_AFTER_S,
             )
-        if self.next_team is not None:
-            self.leaving += self.next_team.members
-            self.next_team = None
-        if shards != self.team.shards:
-            self.next_team = WorkerPool.of(shards)
-            self.teams.append(self.next_team)
-            new = self.next_team.grow(replicas, seats)
+        if self.next_pool is not None:
+            self.leaving += self.next_pool.members
+            self.next_pool = None
+        if shards != self.pool.shards:
+            self.next_pool = WorkerPool.of(shards)
+            self.pools.append(self.next_pool)
+            new = self.next_pool.grow(replicas, indices)
         else:
-            self.leaving += self.team.shrink(replicas)
-            new = self.team.grow(replicas, seats)
+            self.leaving += self.pool.shrink(replicas)
+            new = self.pool.grow(replicas, indices)
         self.workers.update({worker.worker_idx: worker for worker in new})
         return new
 
     def take_over(self) -> None:
         """Activate the next pool and start draining the current one."""
-        assert self.next_team is not None
-        self.leaving += self.team.members
-        self.team, self.next_team = self.next_team, None
+        assert self.next_pool is not None
+        self.leaving += self.pool.members
+        self.pool, self.next_pool = self.next_pool, None
 
     def is_over(self, worker: Worker) -> bool:
         """Return whether a worker is leaving and not needed any more."""
-        is_idle = not worker.running and (worker.surplus or not worker.team.bound_batches)
+        is_idle = not worker.running and (worker.surplus or not worker.pool.bound_batches)
         return is_idle and worker in self.leaving
 
     def dispensable(self) -> list[Worker]:
@@ -208,15 +208,15 @@ class PoolManager:
         """Forget a worker."""
         self.leaving.remove(worker)
         del self.workers[worker.worker_idx]
-        left = {id(other.team) for other in self.workers.values()}
-        self.teams = [team for team in self.teams if id(team) in left]
+        left = {id(other.pool) for other in self.workers.values()}
+        self.pools = [pool for pool in self.pools if id(pool) in left]
 
 
 class Batch(msgspec.Struct):
     """An accepted batch: what it is bound to and which shards still owe an answer."""
 
     batch_no: int
-    team: WorkerPool
+    pool: WorkerPool
     generation: int
     moment: tuple[Counts, int, int]  # catalogue counts, version and timestamp
     chunk_idx: int

@@ -58,7 +58,7 @@ class ChangeRequest:
     position: int = 0
     outstanding: int = 0
     results: list[dict[str, Any]] = field(default_factory=list)
-    told_max: int = 0
+    retained_max: int = 0
     made: list[tuple[int, Change]] = field(default_factory=list)  # new subscriptions, by their results
 
     @property
@@ -115,10 +115,12 @@ class ChangeQueue:
         self._failed = False
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
-        self._pace = Throttle(FIRST_SHARE, SHARE, is_in_use)
+        self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
 
-    def submit(self, identity: bytes, key: tuple[str, ...], op: Op, items: Any, told_max: Any = 0) -> None:
-        """Queue a request; `told_max` limits the retained events per new subscription.
+    def submit(
+        self, identity: bytes, key: tuple[str, ...], op: Op, items: Any, retained_max: Any = 0
+    ) -> None:
+        """Queue a request; `retained_max` limits the retained events per new subscription.
 
         Raises
         ------
@@ -127,10 +129,10 @@ class ChangeQueue:
         BusyError
             The per-connection or global queue is full.
         """
-        if type(told_max) is not int or not 0 <= told_max <= RETAINED_PER_REPLY_MAX:
+        if type(retained_max) is not int or not 0 <= retained_max <= RETAINED_PER_REPLY_MAX:
             raise ProtocolError(
                 "`retained` must be the maximum number of retained events to return per subscription",
-                seen=told_max,
+                seen=retained_max,
                 limit=f"0 to {RETAINED_PER_REPLY_MAX}",
             )
         if not isinstance(items, list):
@@ -156,7 +158,9 @@ class ChangeQueue:
                 remedy="Retry after `retry_after_s`, with fewer requests in flight.",
                 retry_after_s=RETRY_AFTER_S,
             )
-        self._queues.setdefault(identity, deque()).append(ChangeRequest(key, op, items, told_max=told_max))
+        self._queues.setdefault(identity, deque()).append(
+            ChangeRequest(key, op, items, retained_max=retained_max)
+        )
         self._request_count += 1
         self._item_count += len(items)
 
@@ -173,18 +177,18 @@ class ChangeQueue:
 
     def is_due(self, now_s: float, others_wait: bool) -> bool:
         """Return whether the throttle allows another slice."""
-        return not self._pace.rest_s(now_s, others_wait)
+        return not self._throttle.rest_s(now_s, others_wait)
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until there is work to stage or apply."""
-        return self._pace.rest_s(now_s, False) if self.busy or self.reported else math.inf
+        return self._throttle.rest_s(now_s, False) if self.busy or self.reported else math.inf
 
     def work(self) -> None:
         """Stage one slice of the next connection's oldest request and hand it to the store."""
         if self.busy:
-            self._pace.begin()
+            self._throttle.begin()
             self._work()
-            self._pace.end()
+            self._throttle.end()
 
     def _work(self) -> None:
         identity, queue = next(iter(self._queues.items()))
@@ -236,7 +240,7 @@ class ChangeQueue:
             if isinstance(staged, tuple):
                 change, result = staged
                 changes.append(change)
-                if request.told_max and request.op is Op.SUBSCRIBE:
+                if request.retained_max and request.op is Op.SUBSCRIBE:
                     request.made.append((len(request.results), change))
             elif isinstance(staged, PubSubError):
                 result = {"ok": False, "error": staged.to_dict()}
@@ -274,9 +278,9 @@ class ChangeQueue:
 
     def committed(self, most: float = APPLIED_MAX) -> bool:
         """Apply up to `most` committed changes, or one group; return whether the catalogue changed."""
-        self._pace.begin()
+        self._throttle.begin()
         is_changed = self._committed(most)
-        self._pace.end()
+        self._throttle.end()
         return is_changed
 
     def _committed(self, most: float) -> bool:
@@ -326,7 +330,7 @@ class ChangeQueue:
         fields = {"results": request.results, "version": self._registry.version}
         if request.made and self._retained is not None and self._retained.active:
             answer = functools.partial(self._answer, request.key, fields)
-            self._retained.ask(request.made, request.results, request.told_max, answer)
+            self._retained.ask(request.made, request.results, request.retained_max, answer)
         else:
             self._answer(request.key, fields)
 

@@ -75,14 +75,14 @@ class Backend:
         self._due: dict[int | None, float] = {}
         self._gentle: set[int | None] = set()  # workers to start at low priority
         self._places: dict[int | None, int] = {}
-        self._desks: dict[int | None, ChildHandler] = {}
+        self._handlers: dict[int | None, ChildHandler] = {}
         self.pinned: dict[int, int | None] = {}
 
     # ---- processes -----------------------------------------------------------------------------
 
-    def attach(self, child: int, desk: ChildHandler) -> None:
+    def attach(self, child: int, handler: ChildHandler) -> None:
         """Route a child's messages and death to a dedicated handler."""
-        self._desks[child] = desk
+        self._handlers[child] = handler
 
     def spawn(self, child: int | None, at_s: float, gently: bool = False, place: int = 0) -> None:
         """Start this child at a monotonic time (at the next `spawn_due` after it).
@@ -155,9 +155,9 @@ class Backend:
             level = logging.WARNING if status else logging.INFO
             extra = event("process_exited", child=_name(child), child_pid=process.pid, status=status)
             log.log(level, "%s (pid %d) ended with status %d", _name(child), process.pid, status, extra=extra)
-            if child in self._desks:
-                self._desks[child].died()
-        return [child for child in found if child not in self._desks]
+            if child in self._handlers:
+                self._handlers[child].died()
+        return [child for child in found if child not in self._handlers]
 
     # ---- messages ------------------------------------------------------------------------------
 
@@ -180,8 +180,8 @@ class Backend:
             if identity not in self._child_of or len(frames) != 1:
                 continue
             child = self._child_of[identity]
-            if child in self._desks:
-                self._desks[child].heard(frames[0])
+            if child in self._handlers:
+                self._handlers[child].heard(frames[0])
             else:
                 yield ChildMessage(child, frames[0])
 

@@ -77,8 +77,8 @@ class CatalogueCompactor:
         self._move: CatalogueCutover | None = None
         self._leftovers: list[Any] = []
         self._is_settling = False
-        self._pace = Throttle(FIRST_SHARE, SHARE, is_in_use)
-        self._tidy_up_pace = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
+        self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
+        self._tidy_up_throttle = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
         self._is_level = False  # the copy had caught up at the last check
         self.moves = 0
         self.last: dict[str, Any] = {}
@@ -108,20 +108,20 @@ class CatalogueCompactor:
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until the next slice is due."""
-        return self._pace_now.rest_s(now_s) if self.busy else math.inf
+        return self._active_throttle.rest_s(now_s) if self.busy else math.inf
 
     @property
-    def _pace_now(self) -> Throttle:
-        return self._tidy_up_pace if self._move is None else self._pace
+    def _active_throttle(self) -> Throttle:
+        return self._tidy_up_throttle if self._move is None else self._throttle
 
     def work(self) -> list[Instruction]:
         """Run one slice if due; return the resulting instructions."""
-        pace = self._pace_now
-        if (self._move is None and not self.busy) or pace.rest_s(monotonic()):
+        throttle = self._active_throttle
+        if (self._move is None and not self.busy) or throttle.rest_s(monotonic()):
             return []
-        pace.begin()
+        throttle.begin()
         instructions = self._go_on(monotonic())
-        pace.end()
+        throttle.end()
         return instructions
 
     def _go_on(self, begin_s: float) -> list[Instruction]:

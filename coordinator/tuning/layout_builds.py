@@ -40,7 +40,7 @@ class LayoutBuildService:
     scheduler: Scheduler
     registry: Registry
     tuner: TunerState
-    knobs: RuntimeSettings
+    runtime_settings: RuntimeSettings
     self_check: SelfCheck
     groups: GroupManager
     multicast: Multicast
@@ -71,7 +71,7 @@ class LayoutBuildService:
                 self.backend.send_tuner(setup)
             case wire.TunerReady():
                 tuner.ready = True
-                self.knobs.tell_tuner()
+                self.runtime_settings.tell_tuner()
             case wire.Measured(constants):
                 tuner.constants = constants
             case wire.SampleTaken():
@@ -81,7 +81,7 @@ class LayoutBuildService:
                     self.resources.slab.release(chunk_idx)
             case wire.Built():
                 tuner.built(message, now_s)
-                self.knobs.layout_built()
+                self.runtime_settings.layout_built()
                 self._built(message)
             case wire.BuildFailed():
                 self._failed(message)

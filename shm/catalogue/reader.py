@@ -82,7 +82,7 @@ class CatalogueReader:
         )
 
     def normal_form(self, row: int) -> NormalForm:
-        """Return a row's expression; predicates are numbered anew, in order of first use."""
+        """Return a row's expression; predicates are renumbered in order of first use."""
         columns = self.columns
         numbers: dict[int, int] = {}
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator import lifecycle as running
+from pubsub_cluster.coordinator import lifecycle
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
 from pubsub_cluster.coordinator.server import AGAIN
@@ -38,7 +38,7 @@ class Lives:
                 self.itself = self  # as the parts of a coordinator know each other
                 self.is_stopped = False
                 self.scheduler = SimpleNamespace(
-                    crew=SimpleNamespace(team=SimpleNamespace(shards=3, replica_count=2))
+                    pool_manager=SimpleNamespace(pool=SimpleNamespace(shards=3, replica_count=2))
                 )
                 at.get(f"made {len(outer.living)}", lambda: None)()
 
@@ -53,14 +53,14 @@ class Lives:
         def on_stop(stop: Callable[[], None]) -> None:
             outer.signal = stop
 
-        monkeypatch.setattr(running, "Coordinator", Life)
-        monkeypatch.setattr(running, "on_stop", on_stop)
-        monkeypatch.setattr(running, "set_time_slice", lambda _: True)
+        monkeypatch.setattr(lifecycle, "Coordinator", Life)
+        monkeypatch.setattr(lifecycle, "on_stop", on_stop)
+        monkeypatch.setattr(lifecycle, "set_time_slice", lambda _: True)
 
 
 def test_no_life_is_kept_when_the_next_begins(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lives = Lives(monkeypatch, {}, again=3)
-    assert running.run_coordinator(ClusterConfig(tmp_path)) == 0
+    assert lifecycle.run_coordinator(ClusterConfig(tmp_path)) == 0
     assert len(lives.living) == 4 and not lives.overlaps
 
 
@@ -74,7 +74,7 @@ def test_a_signal_ends_the_process_at_any_moment(
     at: dict[str, Callable[[], None]] = {}
     lives = Lives(monkeypatch, at, again=5)
     at[moment] = lambda: lives.signal()
-    assert running.run_coordinator(ClusterConfig(tmp_path)) == 0
+    assert lifecycle.run_coordinator(ClusterConfig(tmp_path)) == 0
     assert len(lives.living) == lives_count
     assert lives.began_stopped == moment.startswith("made"), "it would serve until the next signal"
 

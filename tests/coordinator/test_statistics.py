@@ -13,7 +13,7 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.cli.cluster.tune import page
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX, copy_statistics
-from pubsub_cluster.coordinator.tuning import settings as knobs
+from pubsub_cluster.coordinator.tuning import settings
 from pubsub_cluster.language.errors import ProtocolError, StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
@@ -99,7 +99,7 @@ def test_they_are_in_force_until_they_are_cleared(
     assert path is not None and read_frequencies(Path(path)).frequencies.event_count == 1_000
     two = copy_statistics(counted(tmp_path / "two", 7), data_dir, NO_SCHEMA)
     with monkeypatch.context() as patch:
-        patch.setattr(knobs, "write_settings", failing)
+        patch.setattr(settings, "write_settings", failing)
         with pytest.raises(StoreError):
             second.knobs.take_statistics(two)
     assert second.knobs.statistics() == one and len(copies(data_dir)) == 2

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.coordinator import throttle as pace
+from pubsub_cluster.coordinator import throttle
 from pubsub_cluster.coordinator.storage.change_log import Committed
 from pubsub_cluster.coordinator.subscriptions import change_queue as changes
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.throttle import REST_S_MAX, Throttle
-from pubsub_cluster.coordinator.tuning import catalogue_compaction as epochs
+from pubsub_cluster.coordinator.tuning import catalogue_compaction
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import LEFTOVERS, CatalogueCompactor
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -32,9 +32,9 @@ class Clock:
         self.now_s = 100.0
         self.worked_s = 0.0
         known = SimpleNamespace(monotonic=lambda: self.now_s, thread_time=lambda: self.worked_s)
-        for module in (pace, changes):
+        for module in (throttle, changes):
             monkeypatch.setattr(module, "time", known)
-        monkeypatch.setattr(epochs, "monotonic", lambda: self.now_s)
+        monkeypatch.setattr(catalogue_compaction, "monotonic", lambda: self.now_s)
 
     def goes(self, seconds: float) -> None:
         self.worked_s += seconds
@@ -138,7 +138,7 @@ def test_an_epoch_is_tidied_up_in_a_tenth_of_the_time(monkeypatch: pytest.Monkey
             clock.goes(0.001)
 
     given_back = []
-    monkeypatch.setattr(epochs, "release_memory", lambda: given_back.append(clock.now_s))
+    monkeypatch.setattr(catalogue_compaction, "release_memory", lambda: given_back.append(clock.now_s))
     registry: Any = SimpleNamespace(settle=lambda _buckets: False)
     scheduler: Any = SimpleNamespace(is_mapped=False)
     desk = CatalogueCompactor(

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import zmq
 
-from pubsub_cluster.coordinator.transport import reply_cache as answers
+from pubsub_cluster.coordinator.transport import reply_cache
 from pubsub_cluster.language import errors
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol import messages as protocol
@@ -112,9 +112,9 @@ def test_formats_and_answers_are_those_of_the_code() -> None:
         (paths.SOCKET_PATH_SIZE_BYTES_MAX, "## Transport"),
         (together.REQUESTS_MAX, "## Messages"),
         (DEFAULT_LIMITS.name_size_bytes_max, "### publish"),
-        (answers.REPLIES_MAX, "## Sending again"),
-        (answers.REPLIES_SIZE_BYTES_MAX >> 20, "## Sending again"),
-        (answers.REPLY_KEPT_SIZE_BYTES_MAX >> 20, "## Sending again"),
+        (reply_cache.REPLIES_MAX, "## Sending again"),
+        (reply_cache.REPLIES_SIZE_BYTES_MAX >> 20, "## Sending again"),
+        (reply_cache.REPLY_KEPT_SIZE_BYTES_MAX >> 20, "## Sending again"),
     ],
 )
 def test_numbers_are_those_of_the_code(number: int, where: str) -> None:

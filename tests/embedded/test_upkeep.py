@@ -16,7 +16,7 @@ from pubsub_cluster.embedded import index, interpreter, policy, table
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.shm.catalogue import store as catalogue_store
+from pubsub_cluster.shm.catalogue import store
 
 
 def random_rule(rng: random.Random) -> str:
@@ -74,7 +74,7 @@ def test_a_full_engine_takes_endless_changes() -> None:
 
 
 def test_a_few_large_dead_rows_do_not_fill_the_catalogue(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalogue_store, "CAPACITY_MIN", catalogue_store.CAPACITY_MIN._replace(heap=1))
+    monkeypatch.setattr(store, "CAPACITY_MIN", store.CAPACITY_MIN._replace(heap=1))
     engine, text = Engine(rows_max=50), "x" * 50_000
     engine.subscribe("a = 1", id="s")
     made = engine.update_many({"id": "s", "expr": f'a = "{n}{text}"'} for n in range(30))

@@ -15,32 +15,31 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.system import low_priority as gentle_start
-from pubsub_cluster.system import process as lifeline
+from pubsub_cluster.system import low_priority, process
 from pubsub_cluster.system.child_process import child_environment
 
 
 def turn_us_now() -> int:
     """What the system says of this thread; 0 where it does not know turns of other lengths."""
-    attributes = ctypes.create_string_buffer(lifeline._SCHED_ATTR.size)
-    number = lifeline._SCHED_SETATTR[platform.machine()] + 1
+    attributes = ctypes.create_string_buffer(process._SCHED_ATTR.size)
+    number = process._SCHED_SETATTR[platform.machine()] + 1
     assert ctypes.CDLL(None).syscall(number, 0, attributes, len(attributes), 0) == 0
-    return int(lifeline._SCHED_ATTR.unpack(attributes.raw)[5]) // 1_000
+    return int(process._SCHED_ATTR.unpack(attributes.raw)[5]) // 1_000
 
 
-@pytest.mark.skipif(platform.machine() not in lifeline._SCHED_SETATTR, reason="an unknown machine")
+@pytest.mark.skipif(platform.machine() not in process._SCHED_SETATTR, reason="an unknown machine")
 def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_changes() -> None:
     """Elsewhere in this process they stay what they were."""
     seen: dict[str, int] = {}
 
     def inner() -> None:
         seen["inner"] = turn_us_now()
-        lifeline.set_time_slice(lifeline.DEFAULT_SLICE_US)
+        process.set_time_slice(process.DEFAULT_SLICE_US)
         seen["again"] = turn_us_now()
 
     def outer() -> None:
         nice = os.getpriority(os.PRIO_PROCESS, 0)
-        seen["taken"] = lifeline.set_time_slice(lifeline.SHORT_SLICE_US)
+        seen["taken"] = process.set_time_slice(process.SHORT_SLICE_US)
         thread = threading.Thread(target=inner)
         thread.start()
         thread.join()
@@ -53,17 +52,17 @@ def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_chang
     thread.join()
     assert turn_us_now() == seen["again"] == before
     if seen["taken"] and before:  # Linux before 6.12 tells 0, whatever was asked for
-        assert seen["inner"] == lifeline.SHORT_SLICE_US
+        assert seen["inner"] == process.SHORT_SLICE_US
 
 
 def test_gentle_work_is_done_at_low_priority_and_nothing_else_is() -> None:
     before = os.getpriority(os.PRIO_PROCESS, 0)
-    found = lifeline.gently(lambda: (os.getpriority(os.PRIO_PROCESS, 0), threading.current_thread()))
-    assert found[0] == max(before, lifeline.BACKGROUND_NICENESS)
+    found = process.gently(lambda: (os.getpriority(os.PRIO_PROCESS, 0), threading.current_thread()))
+    assert found[0] == max(before, process.BACKGROUND_NICENESS)
     assert found[1] is not threading.current_thread()
     assert os.getpriority(os.PRIO_PROCESS, 0) == before
     with pytest.raises(ZeroDivisionError):
-        lifeline.gently(lambda: 1 // 0)
+        process.gently(lambda: 1 // 0)
 
 
 GENTLE_MODULE = """
@@ -84,7 +83,7 @@ def main():
 def gently_started(folder: Path, module: str, nice: int = 0) -> subprocess.CompletedProcess[str]:
     environment = child_environment()
     environment["PYTHONPATH"] += f"{os.pathsep}{folder}"
-    command = [sys.executable, "-S", gentle_start.__file__, "12", str(os.getpid()), module, "--parent", "7"]
+    command = [sys.executable, "-S", low_priority.__file__, "12", str(os.getpid()), module, "--parent", "7"]
     return subprocess.run(
         ["nice", f"-n{nice}", *command],
         env=environment,
@@ -116,7 +115,7 @@ def test_a_gentle_start_ends_with_its_parent_while_it_still_imports(tmp_path: Pa
         "    os.write(1, child.stdout.readline())\n"
         "    os.kill(os.getpid(), 9)\n"
     )
-    command = [sys.executable, "-c", script, gentle_start.__file__]
+    command = [sys.executable, "-c", script, low_priority.__file__]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60.0)
     assert done.returncode == -signal.SIGKILL
     pid, stop_s = int(done.stdout), time.monotonic() + 20.0
@@ -164,18 +163,18 @@ def test_whoever_ends_the_process_stops_it_in_order(number: int, how: str, told:
 def test_whoever_leaves_does_it_behind_others_with_all_its_threads() -> None:
     script = """
 import os, threading
-from pubsub_cluster.shm import lifeline
+from pubsub_cluster.system import process
 threading.Thread(target=threading.Event().wait, daemon=True).start()
 def tell(exit_code):
     nices = [os.getpriority(os.PRIO_PROCESS, int(thread)) for thread in os.listdir("/proc/self/task")]
     os.write(1, repr(nices).encode())
     end(exit_code)
 end, os._exit = os._exit, tell
-lifeline.leave(3)
+process.leave(3)
 """
     command = [sys.executable, "-c", script]
     done = subprocess.run(command, env=child_environment(), capture_output=True, text=True, timeout=60.0)
-    nice = max(os.getpriority(os.PRIO_PROCESS, 0), lifeline.BACKGROUND_NICENESS)
+    nice = max(os.getpriority(os.PRIO_PROCESS, 0), process.BACKGROUND_NICENESS)
     assert (done.returncode, done.stdout) == (3, f"[{nice}, {nice}]"), done.stderr
 
 

@@ -83,8 +83,8 @@ class DurableService:
         self._forgetting: dict[int, list[tuple[bytes, str]]] = {}
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
-        self._pusher = DurableSender(self.outbox, send, store.put, on_pushed)
-        self.work = self._pusher.work
+        self._sender = DurableSender(self.outbox, send, store.put, on_pushed)
+        self.work = self._sender.work
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = 0.0
 
@@ -101,7 +101,7 @@ class DurableService:
     @property
     def busy(self) -> bool:
         """True when something can be sent at once."""
-        return self._pusher.busy
+        return self._sender.busy
 
     def start(self) -> None:
         """Start the commit thread."""
@@ -165,13 +165,13 @@ class DurableService:
             raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
         receiver = self.outbox.acknowledge(number, sequence)
         if receiver is not None and receiver.identity is not None:
-            self._pusher.wake(receiver)
+            self._sender.wake(receiver)
 
     def _connected(self, receiver: Receiver, identity: bytes, window: int) -> dict[str, Any]:
         before = self.outbox.receivers.connect(receiver, identity, window)
         if before is not None:
-            self._pusher.end(receiver, before, "taken_over")
-        self._pusher.wake(receiver)
+            self._sender.end(receiver, before, "taken_over")
+        self._sender.wake(receiver)
         told = {"owner": receiver.owner, "durable": receiver.name}
         return {**told, "number": receiver.number, "sequence": receiver.acked + 1}
 
@@ -217,7 +217,7 @@ class DurableService:
             raise
         self._outstanding[staged.number] = len(encoded)
         self._outstanding_bytes += len(encoded)
-        self._pusher.remember(staged.number, OpenRecord(publisher, batch_id, staged.shares, body))
+        self._sender.remember(staged.number, OpenRecord(publisher, batch_id, staged.shares, body))
         return staged.number
 
     # ---- the disk ------------------------------------------------------------------------------
@@ -237,7 +237,7 @@ class DurableService:
                     if done.error is not None:
                         self.outbox.settle_again(settled)
                 case ReadRecords(numbers):
-                    self._pusher.on_read(numbers, done)
+                    self._sender.on_read(numbers, done)
                 case Shrink():
                     self._shrinking = False
 
@@ -245,10 +245,10 @@ class DurableService:
         self._outstanding_bytes -= self._outstanding.pop(number)
         if error is None:
             for receiver in self.outbox.committed(number):
-                self._pusher.wake(receiver)
+                self._sender.wake(receiver)
         else:
             self.outbox.failed(number)
-            self._pusher.close(number)
+            self._sender.close(number)
             if not self._outstanding:
                 self._store.resume()
         self._on_kept(number, error)
@@ -273,7 +273,7 @@ class DurableService:
             if not self.outbox.receivers.of(receiver.owner):
                 self._on_owner(receiver.owner, False)
             if identity is not None:
-                self._pusher.end(receiver, identity, "forgotten")
+                self._sender.end(receiver, identity, "forgotten")
         for identity, request in self._forgetting.pop(number, []):
             self._reply(identity, Reply({"forgotten": True}, error=error).frames(request))
 
@@ -286,18 +286,18 @@ class DurableService:
             self._settle()
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
-            self._pusher.try_again()
+            self._sender.try_again()
             self._shrink()
         if now_s - self._swept_at_s >= SWEEP_S:
             self._swept_at_s = now_s
-            self._pusher.sweep()
+            self._sender.sweep()
 
     def _settle(self) -> None:
         settled = self.outbox.settled()
         if settled is None:
             return
         for number in settled.finished:
-            self._pusher.close(number)
+            self._sender.close(number)
         try:
             self._store.put(settled)
             self._settling = True

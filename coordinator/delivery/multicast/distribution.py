@@ -120,15 +120,15 @@ def least_interested(members: Members, rule: MulticastRule) -> float:
     return max(1.0, float(rule.least(sizes).min(initial=np.inf)))
 
 
-def decide(told: NotificationBatch, members: Members, group: I4, rule: MulticastRule) -> I4:
+def decide(notified: NotificationBatch, members: Members, group: I4, rule: MulticastRule) -> I4:
     """Choose the delivery path of each notified event.
 
     Parameters
     ----------
-    told : NotificationBatch
+    notified : NotificationBatch
     members : Members
     group : int32[e]
-        The group of each of ``told.events``, by its cell; `UNICAST` where it lies in S_0.
+        The group of each of ``notified.events``, by its cell; `UNICAST` where it lies in S_0.
     rule : MulticastRule
 
     Returns
@@ -136,12 +136,12 @@ def decide(told: NotificationBatch, members: Members, group: I4, rule: Multicast
     int32[e]
         A group, `EVERYBODY` or `UNICAST`. Interested non-members always get a unicast.
     """
-    everybody = told.counts(members.holds(EVERYBODY, told.number))
+    everybody = notified.counts(members.holds(EVERYBODY, notified.number))
     to_all = (everybody == members.size[EVERYBODY]) & rule.pays(everybody, everybody)
     if to_all.all():
         return np.full(len(group), EVERYBODY, np.int32)
     group = np.where((group > EVERYBODY) & (group < members.group_count), group, UNICAST).astype(np.int32)
-    interested = told.counts(members.holds(told.of_entries(group), told.number))
+    interested = notified.counts(members.holds(notified.of_entries(group), notified.number))
     way = np.where(rule.pays(interested, members.size[group]), group, UNICAST).astype(np.int32)
     way[to_all] = EVERYBODY
     return way
@@ -152,18 +152,18 @@ class DecisionCounters:
 
     Attributes
     ----------
-    unicasts, sent, received, in_vain : int
+    unicasts, sent, received, unwanted : int
         Unicast notifications, multicast records, their receipts, and unwanted receipts.
     """
 
     def __init__(self) -> None:
-        self.unicasts = self.sent = self.received = self.in_vain = 0
+        self.unicasts = self.sent = self.received = self.unwanted = 0
 
     def record(self, receipts: int, useful: int) -> None:
         """Count one record with its total and useful receipts."""
         self.sent += 1
         self.received += receipts
-        self.in_vain += receipts - useful
+        self.unwanted += receipts - useful
 
     def to_json(self) -> dict[str, int]:
         """Return the totals for ``status``."""
@@ -171,5 +171,5 @@ class DecisionCounters:
             "unicasts": self.unicasts,
             "records": self.sent,
             "receipts": self.received,
-            "wasted_receipts": self.in_vain,
+            "wasted_receipts": self.unwanted,
         }

@@ -144,7 +144,7 @@ class Multicast:
 
     def send(
         self,
-        told: NotificationBatch,
+        notified: NotificationBatch,
         catalogue: CatalogueReader,
         fields: dict[str, Any],
         event_json: dict[int, bytes],
@@ -155,7 +155,7 @@ class Multicast:
 
         Parameters
         ----------
-        told : NotificationBatch
+        notified : NotificationBatch
         catalogue : CatalogueReader
         fields : dict
             Header fields of each record: ``publisher`` and ``batch_id``.
@@ -165,39 +165,39 @@ class Multicast:
             None: there are no groups.
         counters : DeliveryCounters
         """
-        gone = np.zeros(len(told.event), np.bool_)
+        gone = np.zeros(len(notified.event), np.bool_)
         if self.broadcast is None or not self.members.size[EVERYBODY]:
             return gone
         least = self._least_interested()
-        first = told.starts
-        last = np.append(first[1:], len(told.event))
-        events, interested = told.event[first], last - first
+        first = notified.starts
+        last = np.append(first[1:], len(notified.event))
+        events, interested = notified.event[first], last - first
         worthy = np.flatnonzero(interested >= least)
         if not len(worthy):
-            self.tally.unicasts += len(told.event)
+            self.tally.unicasts += len(notified.event)
             return gone
         groups = np.full(len(events), UNICAST, np.int32)
         if locate is not None:  # an event wanted by all owners needs no cell lookup
-            joined = told.counts(self.members.holds(EVERYBODY, told.number))
+            joined = notified.counts(self.members.holds(EVERYBODY, notified.number))
             worthy = worthy[joined[worthy] < self.members.size[EVERYBODY]]
             groups[worthy] = locate(events[worthy].tolist()) if len(worthy) else UNICAST
-        ways = decide(told, self.members, groups, self.rule)
+        ways = decide(notified, self.members, groups, self.rule)
         counters.of_generation(self.membership.current.number)
         for place in np.flatnonzero(ways != UNICAST).tolist():
             group = int(ways[place])
             members = self.members.numbers[group]
             entries = np.arange(first[place], last[place])
-            entries = entries[self.members.holds(group, told.number[entries])]
+            entries = entries[self.members.holds(group, notified.number[entries])]
             event_idx = int(events[place])
             head = {**fields, "event_index": event_idx, "event": orjson.Fragment(event_json[event_idx])}
-            pieces = encode_record(head, record_columns(told, entries, catalogue))
+            pieces = encode_record(head, record_columns(notified, entries, catalogue))
             try:
                 self.broadcast.send(pieces, self.membership.current.number, group)
             except LimitError:
                 continue
             gone[entries] = True
             self.tally.record(len(members), len(entries))
-            counters.group(group, members, told.number[entries], sum(map(len, pieces)))
+            counters.group(group, members, notified.number[entries], sum(map(len, pieces)))
         self.tally.unicasts += len(gone) - int(np.count_nonzero(gone))
         return gone
 
@@ -223,19 +223,21 @@ class Multicast:
             self.broadcast.close()
 
 
-def record_columns(told: NotificationBatch, entries: I8, catalogue: CatalogueReader) -> Columns:
+def record_columns(notified: NotificationBatch, entries: I8, catalogue: CatalogueReader) -> Columns:
     """Return the record columns for ascending entries of one event."""
     chosen: I8 | slice
     match: I8 | slice
     if len(entries) and entries[-1] - entries[0] == len(entries) - 1:  # contiguous: the usual case
         first, last = int(entries[0]), int(entries[-1]) + 1
-        chosen, match = slice(first, last), slice(int(told.offsets[first]), int(told.offsets[last]))
-        offsets = told.offsets[first : last + 1] - told.offsets[first]
+        chosen, match = slice(first, last), slice(int(notified.offsets[first]), int(notified.offsets[last]))
+        offsets = notified.offsets[first : last + 1] - notified.offsets[first]
     else:
         chosen = entries
-        sizes = np.diff(told.offsets)[entries]
+        sizes = np.diff(notified.offsets)[entries]
         offsets = np.zeros(len(entries) + 1, np.int64)
         np.cumsum(sizes, out=offsets[1:])
-        match = np.repeat(told.offsets[entries] - offsets[:-1], sizes) + np.arange(offsets[-1])
-    id_offsets, ids = catalogue.subscription_ids(told.rows[match])
-    return Columns(told.number[chosen], told.sequence[chosen], offsets, told.handles[match], id_offsets, ids)
+        match = np.repeat(notified.offsets[entries] - offsets[:-1], sizes) + np.arange(offsets[-1])
+    id_offsets, ids = catalogue.subscription_ids(notified.rows[match])
+    return Columns(
+        notified.number[chosen], notified.sequence[chosen], offsets, notified.handles[match], id_offsets, ids
+    )

@@ -11,8 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.events import batch_headers as forms_module
-from pubsub_cluster.coordinator.events import publish_queue as intake
+from pubsub_cluster.coordinator.events import batch_headers, publish_queue
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape, BatchShapeCache
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue, joined
 from pubsub_cluster.coordinator.notifications.shard_merge import Merged, Parts
@@ -85,11 +84,11 @@ def test_groups_keep_the_order_and_mix_nothing(drawn: list[tuple[int, str, int |
 
 def test_a_group_has_a_bounded_number_of_events() -> None:
     line = PublishQueue(SIZE_BYTES_MAX)
-    events = [{"x": 1}] * intake.SMALL_EVENTS_MAX
+    events = [{"x": 1}] * publish_queue.SMALL_EVENTS_MAX
     for number in range(20):
         line.add(publication(number, events))
     while len(line):
-        assert sum(found.form.event_count for found in line.take()) <= intake.GROUP_EVENTS_MAX
+        assert sum(found.form.event_count for found in line.take()) <= publish_queue.GROUP_EVENTS_MAX
 
 
 def test_a_group_has_no_more_bytes_than_a_batch() -> None:
@@ -105,7 +104,7 @@ def test_a_group_has_no_more_bytes_than_a_batch() -> None:
 def test_a_group_of_columns_is_bounded_by_values_and_events(
     columns: int, expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(intake, "GROUP_COLUMNS_VALUES_MAX", 24)
+    monkeypatch.setattr(publish_queue, "GROUP_COLUMNS_VALUES_MAX", 24)
     header = {**DENSE, "columns": [{"name": str(name), "type": "int64"} for name in range(columns)]}
     form = BatchShape(header, [16] * columns)
     line = PublishQueue(SIZE_BYTES_MAX)
@@ -142,7 +141,7 @@ def test_nobody_waits_for_more_than_one_group_of_another_publisher(form: str) ->
 def test_a_publisher_with_many_leaves_room_for_others() -> None:
     line = PublishQueue(SIZE_BYTES_MAX)
     with pytest.raises(BusyError):
-        for number in range(intake.WAITING_MAX):
+        for number in range(publish_queue.WAITING_MAX):
             line.add(publication(number, [{"x": 1}], publisher="flood"))
     line.add(publication(0, [{"x": 1}], publisher="single"))
     with pytest.raises(BusyError):
@@ -151,14 +150,14 @@ def test_a_publisher_with_many_leaves_room_for_others() -> None:
 
 def test_large_ones_and_columns_do_not_wait() -> None:
     assert publication(0, [{"x": 1}]).small
-    assert not publication(0, [{"x": 1}] * (intake.SMALL_EVENTS_MAX + 1)).small
-    assert not publication(0, [{"x": "a" * intake.SMALL_SIZE_BYTES_MAX}]).small
+    assert not publication(0, [{"x": 1}] * (publish_queue.SMALL_EVENTS_MAX + 1)).small
+    assert not publication(0, [{"x": "a" * publish_queue.SMALL_SIZE_BYTES_MAX}]).small
     columns = {"format": "columns", "event_count": 1, "columns": []}
     assert not Publication(("batch", "p", "b"), Answer.HANDLES, False, None, BatchShape(columns), [], 0).small
 
 
 def test_who_waits_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(intake, "WAITING_MAX", 4)
+    monkeypatch.setattr(publish_queue, "WAITING_MAX", 4)
     line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2):
         line.add(publication(number, [{"x": 1}]))
@@ -247,7 +246,7 @@ def test_frames_are_those_of_their_form() -> None:
 
 
 def test_known_forms_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forms_module, "FORMS_MAX", 2)
+    monkeypatch.setattr(batch_headers, "FORMS_MAX", 2)
     forms = BatchShapeCache(DEFAULT_LIMITS)
     known = [form_of(forms, {**DENSE, "event_count": count}) for count in range(1, 4)]
     assert form_of(forms, {**DENSE, "event_count": 3}) is known[2]
@@ -256,12 +255,12 @@ def test_known_forms_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_known_forms_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) -> None:
     text_size_bytes = len(msgspec.json.encode(DENSE)) + len(msgspec.json.encode([16]))
-    monkeypatch.setattr(forms_module, "FORMS_SIZE_BYTES_MAX", 2 * text_size_bytes)
+    monkeypatch.setattr(batch_headers, "FORMS_SIZE_BYTES_MAX", 2 * text_size_bytes)
     forms = BatchShapeCache(DEFAULT_LIMITS)
     known = [form_of(forms, {**DENSE, "event_count": count}, [16]) for count in range(1, 4)]
     assert form_of(forms, {**DENSE, "event_count": 3}, [16]) is known[2]
     assert form_of(forms, {**DENSE, "event_count": 1}, [16]) is not known[0]
-    monkeypatch.setattr(forms_module, "HEADS_SIZE_BYTES_MAX", 2 * len(known[1].head(2).text))
+    monkeypatch.setattr(batch_headers, "HEADS_SIZE_BYTES_MAX", 2 * len(known[1].head(2).text))
     heads = [known[1].head(count) for count in (2, 3, 4)]
     assert known[1].head(4) is heads[2]
     assert known[1].head(2) == heads[0] and known[1].head(2) is not heads[0]

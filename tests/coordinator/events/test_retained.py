@@ -10,7 +10,7 @@ import orjson
 import pytest
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.events import retained as desk_module
+from pubsub_cluster.coordinator.events import retained as retained_module
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.events.retained import RetainedService
@@ -158,7 +158,7 @@ def test_a_subscription_waits_for_the_batches_before_it_and_for_no_others() -> N
     desk.closed(3)
     *_, retain, asked = backend.sent
     assert (retain.version, retain.accepted_us, retain.valid_until) == (3, 20, 100)
-    assert (asked.now_us, asked.told_max, asked.items[0].version) == (50, 10, 7)
+    assert (asked.now_us, asked.retained_max, asked.items[0].version) == (50, 10, 7)
     backend.says(wire.Retained(wire.Counts(1, 10, 1)))
     backend.says(wire.Found(asked.number, [b'{"count":1}']))
     assert orjson.loads(orjson.dumps(result))["retained"] == {"count": 1}
@@ -211,8 +211,8 @@ def test_a_death_answers_everybody_and_is_counted() -> None:
 
 
 def test_a_publisher_that_is_too_fast_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(desk_module, "UNTAKEN_SIZE_BYTES_MAX", 64)
-    monkeypatch.setattr(desk_module, "QUESTIONS_MAX", 2)
+    monkeypatch.setattr(retained_module, "UNTAKEN_SIZE_BYTES_MAX", 64)
+    monkeypatch.setattr(retained_module, "QUESTIONS_MAX", 2)
     desk, backend = a_desk()
     for batch_no in range(2):
         desk.admit()

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.client.blocking import each
 from pubsub_cluster.client.catalogue import CatalogueCalls
-from pubsub_cluster.coordinator.handlers import describe as describing
+from pubsub_cluster.coordinator.handlers import describe as describe_module
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.storage import change_log as store
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
@@ -119,7 +119,7 @@ def test_pages_show_the_live_subscriptions_once(desk: Desk, monkeypatch: pytest.
         {"LISTED_SIZE_BYTES_MAX": 40},
     ):
         for name, value in limits.items():
-            monkeypatch.setattr(handle_order if name == "FOLLOWED_ROWS_MAX" else describing, name, value)
+            monkeypatch.setattr(handle_order if name == "FOLLOWED_ROWS_MAX" else describe_module, name, value)
         stage.by_handle = HandleOrder()
         pages = desk.pages()
         listed = [item for page in pages for item in page]
@@ -217,7 +217,7 @@ class LivingCatalogue:
 
 def test_a_listing_has_everything_that_lives_through_it_once(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("LISTED_MAX", 5), ("ROWS_PER_PAGE_MAX", 12)):
-        monkeypatch.setattr(describing, name, value)
+        monkeypatch.setattr(describe_module, name, value)
     monkeypatch.setattr(handle_order, "FOLLOWED_ROWS_MAX", 60)
     disturbed = 0
     for seed in range(60):

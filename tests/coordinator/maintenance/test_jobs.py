@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from pubsub_cluster.coordinator.maintenance.backup import exchange, prepare_restore, write_backup
-from pubsub_cluster.coordinator.storage import log_compaction as compaction
+from pubsub_cluster.coordinator.storage import log_compaction
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import compact, live_changes
 from pubsub_cluster.coordinator.storage.snapshots import (
@@ -78,7 +78,7 @@ def test_compaction_leaves_what_is_live_and_both_numbers(
     history: tuple[Path, Registry], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data_dir, registry = history
-    monkeypatch.setattr(compaction, "DEAD_MIN", LATER // 2)
+    monkeypatch.setattr(log_compaction, "DEAD_MIN", LATER // 2)
     until = oldest_version(data_dir, ChangeLog(data_dir, "full").lineage)
     assert until == FIRST
     with table(data_dir) as connection:
@@ -102,12 +102,12 @@ def test_compaction_leaves_what_is_live_and_both_numbers(
 KILLED = """
 import sqlite3, sys
 from pathlib import Path
-from pubsub_cluster.coordinator import compaction
-compaction.GROUP_CHANGES, compaction.DEAD_MIN, compaction.DEAD_SHARE_MIN = 100, 1, 0
+from pubsub_cluster.coordinator.storage import log_compaction
+log_compaction.GROUP_CHANGES, log_compaction.DEAD_MIN, log_compaction.DEAD_SHARE_MIN = 100, 1, 0
 path = Path(sys.argv[1])
 connection = sqlite3.connect(path)
-found = compaction.live_changes(connection, path, 1 << 40)
-compaction.compact(connection, path, found)
+found = log_compaction.live_changes(connection, path, 1 << 40)
+log_compaction.compact(connection, path, found)
 """
 
 

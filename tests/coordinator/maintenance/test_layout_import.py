@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.maintenance import layout_import as adopting
+from pubsub_cluster.coordinator.maintenance import layout_import
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot
@@ -132,7 +132,7 @@ def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: 
         refused(match)
         path.write_bytes(data)
     with monkeypatch.context() as patch:
-        patch.setattr(adopting, "replace_changes", _killed)
+        patch.setattr(layout_import, "replace_changes", _killed)
         with pytest.raises(KeyboardInterrupt):
             open_store(config_of(tmp_path, layout), tmp_path)
     store = open_store(config_of(tmp_path, layout, schema=SCHEMA), tmp_path)

@@ -141,11 +141,11 @@ def test_a_batch_outlives_its_team_and_a_death_in_it() -> None:
     scheduler.worker_hello(0, SETUP, 0.0)
     scheduler.worker_ready(0, 0.0)
     batch_no, _ = scheduler.batch_accepted(((), 0, 0), 0, 0.0)
-    assert scheduler.crew.missing(2, 1) == 2
+    assert scheduler.pool_manager.missing(2, 1) == 2
     scheduler.resize(2, 1, [1, 2])
     out: list[Instruction] = []
     for worker_idx in (1, 2):
-        assert scheduler.crew.team.shards == 1
+        assert scheduler.pool_manager.pool.shards == 1
         scheduler.worker_spawned(worker_idx, 0.0)
         scheduler.worker_hello(worker_idx, SETUP, 0.0)
         out += scheduler.worker_ready(worker_idx, 0.0)
@@ -250,7 +250,7 @@ def test_who_had_had_a_turn_comes_first_after_a_death() -> None:
 
 
 def test_each_worker_of_a_team_has_a_place_of_its_own() -> None:
-    crew = PoolManager(2, 2)
-    assert sorted(worker.place for worker in crew.workers.values()) == [0, 1, 2, 3]
-    assert [worker.place for worker in crew.resize(2, 3, [4, 5])] == [4, 5]
-    assert [worker.place for worker in crew.resize(3, 1, [6, 7, 8])] == [0, 1, 2], "another team"
+    pool_manager = PoolManager(2, 2)
+    assert sorted(worker.place for worker in pool_manager.workers.values()) == [0, 1, 2, 3]
+    assert [worker.place for worker in pool_manager.resize(2, 3, [4, 5])] == [4, 5]
+    assert [worker.place for worker in pool_manager.resize(3, 1, [6, 7, 8])] == [0, 1, 2], "another team"

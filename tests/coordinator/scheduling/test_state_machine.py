@@ -130,8 +130,8 @@ class SchedulerMachine(RuleBasedStateMachine):
                     self.to_spawn.discard(worker_idx)
                 case Resized(shards, replicas):
                     assert (shards, replicas) == self.wanted
-                    team = self.scheduler.crew.team
-                    assert len(team.members) == shards * replicas and all(w.ready for w in team.members)
+                    pool = self.scheduler.pool_manager.pool
+                    assert len(pool.members) == shards * replicas and all(w.ready for w in pool.members)
 
     def deaths_at(self, batch_no: int) -> int:
         """Return how many workers of one shard have died at a batch, of the shard with most."""
@@ -187,12 +187,12 @@ class SchedulerMachine(RuleBasedStateMachine):
     @rule(is_group=st.booleans(), line=st.sampled_from([None, "a", "b"]))
     def publish(self, is_group: bool, line: str | None) -> None:
         had_room = self.scheduler.has_room
-        queues = self.scheduler.crew.team.queues
+        queues = self.scheduler.pool_manager.pool.queues
         nobody_waited, no_group_waited = not any(queues), not any([None in queue for queue in queues])
         counts = (len(self.answered),)
         batch_no, instructions = self.scheduler.batch_accepted((counts, 0, 0), 0, self.now_s, is_group, line)
         sent = [i for i in instructions if isinstance(i, SendWorker) and isinstance(i.message, wire.Task)]
-        shards = self.scheduler.crew.team.shards
+        shards = self.scheduler.pool_manager.pool.shards
         if nobody_waited:
             assert had_room == (len(sent) == shards), "room is what lets a task out to every shard"
         assert no_group_waited or not had_room
@@ -305,11 +305,11 @@ class SchedulerMachine(RuleBasedStateMachine):
     @rule(shards=st.integers(1, 3), replicas=st.integers(1, 2))
     def resize(self, shards: int, replicas: int) -> None:
         free = [idx for idx in range(WORKERS_MAX + 8) if idx not in self.scheduler.workers]
-        seats = free[: self.scheduler.crew.missing(shards, replicas)]
+        indices = free[: self.scheduler.pool_manager.missing(shards, replicas)]
         try:
-            instructions = self.scheduler.resize(shards, replicas, seats)
+            instructions = self.scheduler.resize(shards, replicas, indices)
         except BusyError:
-            assert self.scheduler.crew.leaving
+            assert self.scheduler.pool_manager.leaving
             return
         self.wanted = (shards, replicas)
         self.resizes += 1
@@ -345,10 +345,14 @@ class SchedulerMachine(RuleBasedStateMachine):
         assert not self.open, "a batch was never answered"
         live = {self.published[-1]} | ({0} if self.catalogue() == "catalogue1" else set())
         assert set(self.scheduler.generations) == live, "an old generation was never given back"
-        crew = self.scheduler.crew
-        assert (crew.team.shards, crew.team.replica_count) == self.wanted, "a resize never came to its end"
-        assert crew.teams == [crew.team] and not crew.leaving
-        assert sorted(crew.workers) == sorted(worker.worker_idx for worker in crew.team.members)
+        pool_manager = self.scheduler.pool_manager
+        assert (pool_manager.pool.shards, pool_manager.pool.replica_count) == self.wanted, (
+            "a resize never came to its end"
+        )
+        assert pool_manager.pools == [pool_manager.pool] and not pool_manager.leaving
+        assert sorted(pool_manager.workers) == sorted(
+            worker.worker_idx for worker in pool_manager.pool.members
+        )
         made = {f"catalogue{epoch}" for epoch in self.epoch_of.values()}
         assert made - self.unlinked == {self.catalogue()}, "an old catalogue was never given back"
 

@@ -10,10 +10,10 @@ from typing import Any
 import orjson
 import pytest
 
-from pubsub_cluster.coordinator.storage import request_origins as origins
+from pubsub_cluster.coordinator.storage import request_origins
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
-from pubsub_cluster.coordinator.subscriptions import change_queue as changes
+from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
@@ -79,8 +79,8 @@ class Life:
 
 @pytest.fixture(autouse=True)
 def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(changes, "SLICE_ITEMS_LEAST", 2)
-    monkeypatch.setattr(changes, "SLICE_ITEMS_MOST", 2)
+    monkeypatch.setattr(change_queue, "SLICE_ITEMS_LEAST", 2)
+    monkeypatch.setattr(change_queue, "SLICE_ITEMS_MOST", 2)
 
 
 def cut(folder: Path, version: int) -> None:
@@ -110,7 +110,7 @@ def test_a_request_is_carried_out_once_over_two_lives(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["RECALLED_GROUPS_MAX", "RECALLED_SIZE_BYTES_MAX", "REQUEST_SIZE_BYTES_MAX"])
 def test_what_is_remembered_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    monkeypatch.setattr(origins, name, 1)
+    monkeypatch.setattr(request_origins, name, 1)
     Life(tmp_path).run()
     again = Life(tmp_path).run()
     assert (again.answers["b again"][0]["handle"] == 9) is (name != "REQUEST_SIZE_BYTES_MAX")
@@ -122,8 +122,8 @@ def test_what_follows_a_refused_slice_is_recognised_by_slices_of_another_size(
 ) -> None:
     requests = [("mixed", Op.SUBSCRIBE, [{"expr": "x ="}] * 2 + [{"expr": f"x = {n}"} for n in range(3)])]
     first = Life(tmp_path).run(requests)
-    monkeypatch.setattr(changes, "SLICE_ITEMS_LEAST", 3)
-    monkeypatch.setattr(changes, "SLICE_ITEMS_MOST", 3)
+    monkeypatch.setattr(change_queue, "SLICE_ITEMS_LEAST", 3)
+    monkeypatch.setattr(change_queue, "SLICE_ITEMS_MOST", 3)
     again = Life(tmp_path).run(requests)
     assert again.answers == first.answers
     assert again.registry.version == first.registry.version == 3

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.coordinator.storage.change_log import Committed
-from pubsub_cluster.coordinator.subscriptions import change_queue as changes
+from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import (
     REQUESTS_PER_CONNECTION_MAX,
     SLICE_ITEMS_LEAST,
@@ -129,7 +129,7 @@ def test_slices_fit_the_time_that_they_take() -> None:
 @pytest.mark.parametrize("kept", [True, False])
 def test_what_waits_for_the_disk_is_bounded(monkeypatch: pytest.MonkeyPatch, kept: bool) -> None:
     """However large slices have become."""
-    monkeypatch.setattr(changes, "CHANGES_OUTSTANDING_MAX", 5)
+    monkeypatch.setattr(change_queue, "CHANGES_OUTSTANDING_MAX", 5)
     store = StoppedStore()
     desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
     for number in range(9):

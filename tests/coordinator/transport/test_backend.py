@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.coordinator.transport.backend import RETAINER, SPAWN_AGAIN_S, TUNER, Backend
-from pubsub_cluster.system import child_process as children
+from pubsub_cluster.system import child_process
 from pubsub_cluster.system.child_process import Child
 
 
@@ -34,13 +34,13 @@ def test_a_child_that_cannot_be_started_is_tried_again(
     for child in (0, TUNER, RETAINER):
         backend.spawn(child, 1.0)
     with monkeypatch.context() as patch:
-        patch.setattr(children.subprocess, "Popen", refuses if call == "fork" else Process)
+        patch.setattr(child_process.subprocess, "Popen", refuses if call == "fork" else Process)
         if call == "pidfd":
             patch.setattr(os, "pidfd_open", refuses)
         assert list(backend.spawn_due(1.0)) == []
         assert "worker 0 cannot be started: Resource temporarily unavailable" in caplog.text
         assert list(backend.spawn_due(1.0)) == []
-    monkeypatch.setattr(children.subprocess, "Popen", Process)
+    monkeypatch.setattr(child_process.subprocess, "Popen", Process)
     assert list(backend.spawn_due(1.0 + SPAWN_AGAIN_S)) == [0]
     assert all(backend.pid(child) for child in (0, TUNER, RETAINER))
     backend.close()
@@ -68,7 +68,7 @@ def test_each_worker_has_a_processor_of_its_own_and_more_have_none(
             started[command[command.index("--worker") + 1]] = command
             super().__init__()
 
-    monkeypatch.setattr(children.subprocess, "Popen", Recorded)
+    monkeypatch.setattr(child_process.subprocess, "Popen", Recorded)
     backend = Backend(f"ipc://{tmp_path}/workers.sock", [4, 7])
     for worker_idx, place in ((5, 0), (2, 1), (3, 2)):
         backend.spawn(worker_idx, 1.0, place=place)

@@ -13,7 +13,7 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
-from pubsub_cluster.coordinator.tuning import settings as knobs
+from pubsub_cluster.coordinator.tuning import settings as settings_module
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.language.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.tuner.messages import FrozenTable, Tune
@@ -133,7 +133,7 @@ def test_where_there_are_no_tables_yet_those_of_the_first_layout_are_frozen(
     parts = Parts(tmp_path)  # nor is there a layout when a start finds them to be frozen
     parts.tuner.summary = {"subscriptions": 10, "tables": [TABLE]}
     with monkeypatch.context() as patch:
-        patch.setattr(knobs, "write_settings", failing)
+        patch.setattr(settings_module, "write_settings", failing)
         parts.knobs.layout_built()  # said in the log; a coordinator does not end of it
     assert parts.said == []
     parts.knobs.layout_built()

@@ -26,8 +26,8 @@ from pubsub_cluster.shm.catalogue import (
     CatalogueWriter,
     NewRow,
     capacity_for,
+    store,
 )
-from pubsub_cluster.shm.catalogue import store as catalogue_store
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, literal_ranges, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.shm.segments.column_plan import length_in, length_symbols
@@ -146,7 +146,7 @@ def contents(writer: CatalogueWriter) -> dict[str, list[Any]]:
     counts = writer.counts()._asdict()
     return {
         name: getattr(writer.columns, name)[: length_in(symbol, counts)].tolist()
-        for name, symbol in catalogue_store._SYMBOLS.items()
+        for name, symbol in store._SYMBOLS.items()
     }
 
 
@@ -280,7 +280,7 @@ def test_no_memory_changes_nothing(owner: Owner, monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_full_pool_refuses_what_needs_more_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalogue_store, "CAPACITY_MIN", CatalogueCounts(*[64] * 10))
+    monkeypatch.setattr(store, "CAPACITY_MIN", CatalogueCounts(*[64] * 10))
     writer = CatalogueWriter.in_memory(5)
     clause = tuple(range(0, 2 * 52, 2))
     form = NormalForm(tuple(Predicate(PredicateKind.EXISTS, str(n)) for n in range(52)), (clause,))

@@ -17,9 +17,8 @@ from pubsub_cluster.language.errors import DuplicateIdError, LimitError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_to_json
-from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
-from pubsub_cluster.shm.catalogue import cutover as catalogue_move
-from pubsub_cluster.shm.catalogue import rows as catalogue_rows
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow, cutover
+from pubsub_cluster.shm.catalogue import rows as rows_module
 from pubsub_cluster.shm.catalogue.copy import GONE, Renumbered, copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
@@ -251,10 +250,10 @@ EpochMachine.TestCase.settings = settings(max_examples=20, stateful_step_count=4
 class TestEpochs(EpochMachine.TestCase):
     @pytest.fixture(autouse=True)
     def small_slices(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(catalogue_move, "SLICE_PREDICATES", 2)
-        monkeypatch.setattr(catalogue_move, "SLICE_ROWS", 2)
-        monkeypatch.setattr(catalogue_move, "SLICE_REMOVALS", 2)
-        monkeypatch.setattr(catalogue_rows, "BLOCK_ROWS", 3)
+        monkeypatch.setattr(cutover, "SLICE_PREDICATES", 2)
+        monkeypatch.setattr(cutover, "SLICE_ROWS", 2)
+        monkeypatch.setattr(cutover, "SLICE_REMOVALS", 2)
+        monkeypatch.setattr(rows_module, "BLOCK_ROWS", 3)
 
 
 def test_what_changes_while_a_copy_is_made_is_carried_over() -> None:

@@ -15,9 +15,7 @@ import orjson
 import pytest
 
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable import outbox_store
-from pubsub_cluster.coordinator.delivery.durable import sender as pusher
-from pubsub_cluster.coordinator.delivery.durable import service as durable
+from pubsub_cluster.coordinator.delivery.durable import outbox_store, sender, service
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
@@ -173,8 +171,8 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
 
 
 def test_one_that_is_away_is_served_from_the_disk(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pusher, "OPEN_SIZE_BYTES_MAX", 200)
-    monkeypatch.setattr(pusher, "READ_RECORDS_MAX", 3)
+    monkeypatch.setattr(sender, "OPEN_SIZE_BYTES_MAX", 200)
+    monkeypatch.setattr(sender, "READ_RECORDS_MAX", 3)
     number = bench.listen(b"c")
     bench.desk.unlisten(b"c", "ann", "a")
     for batch in range(20):
@@ -354,14 +352,14 @@ def test_a_damaged_record_is_lost_and_the_next_one_comes(tmp_path: Path) -> None
 
 def test_a_disk_that_is_behind_makes_publishers_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.listen(b"c")
-    monkeypatch.setattr(durable, "OUTSTANDING_MAX", 2)
+    monkeypatch.setattr(service, "OUTSTANDING_MAX", 2)
     bench.publish("b1", 1)
     bench.publish("b2", 1)
     with pytest.raises(BusyError):
         bench.publish("b3", 1)
     bench.until(lambda: len(bench.kept) == 2)
     bench.publish("b3", 1)
-    monkeypatch.setattr(durable, "RECORD_SIZE_BYTES_MAX", 10)
+    monkeypatch.setattr(service, "RECORD_SIZE_BYTES_MAX", 10)
     with pytest.raises(LimitError):
         bench.publish("b4", 1)
 

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import math
 
-from pubsub_cluster.coordinator.delivery.multicast import calibration_process as measure
+from pubsub_cluster.coordinator.delivery.multicast import calibration_process
 from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
 from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.tuner.model.constants import Measurement
 
 
 def test_costs_are_complete() -> None:
-    found = measure.measure_costs(messages=4, repetitions=1)
+    found = calibration_process.measure_costs(messages=4, repetitions=1)
     assert all(math.isfinite(cost) and cost > 0.0 for cost in found)
 
 
 def test_the_process_says_them() -> None:
-    assert measure.__name__ == DELIVERY_MEASURE_MODULE
+    assert calibration_process.__name__ == DELIVERY_MEASURE_MODULE
     made = Measurement(DELIVERY_MEASURE_MODULE)
     assert made.is_done(wait_s=60.0)
     assert DeliveryCosts(**made.values())
