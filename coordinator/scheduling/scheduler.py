@@ -20,7 +20,7 @@ from __future__ import annotations
 import msgspec
 
 from pubsub_cluster.coordinator.config import DOUBLINGS_MAX, TASKS_PER_WORKER_MAX
-from pubsub_cluster.coordinator.scheduling.generations import Generations
+from pubsub_cluster.coordinator.scheduling.generations import Generation, Generations
 from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
@@ -33,7 +33,6 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     SpawnWorker,
     WorkerGone,
 )
-from pubsub_cluster.coordinator.scheduling.partition_assignment import Generation
 from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, PoolManager, TaskAttempt, Worker
 from pubsub_cluster.language.errors import PoisonBatchError, PubSubError
 from pubsub_cluster.workers import messages as wire

@@ -14,11 +14,16 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.coordinator.storage.snapshots import Snapshot
-from pubsub_cluster.coordinator.subscriptions.change_items import shape_of
 from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
 from pubsub_cluster.coordinator.subscriptions.metadata import MetadataTable
 from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
-from pubsub_cluster.coordinator.subscriptions.staging import Answer, LiveSubscription, Staged, Staging
+from pubsub_cluster.coordinator.subscriptions.staging import (
+    Answer,
+    LiveSubscription,
+    Staged,
+    Staging,
+    shape_of,
+)
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError, StartError, UnknownIdError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits

@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Settled
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas, Settled
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import (
     Body,
     OpenRecord,
@@ -25,7 +25,6 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
     RemoveReceiver,
     Shrink,
 )
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.transport.reply_cache import Reply

@@ -7,6 +7,7 @@ from collections import deque
 import msgspec
 import pytest
 
+from pubsub_cluster.coordinator.scheduling.generations import assign_partitions
 from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
@@ -18,7 +19,6 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     SpawnWorker,
     WorkerGone,
 )
-from pubsub_cluster.coordinator.scheduling.partition_assignment import assign_partitions
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy

@@ -10,8 +10,13 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Settled, Staged, StoredShare
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.outbox import (
+    Outbox,
+    OutboxQuotas,
+    Settled,
+    Staged,
+    StoredShare,
+)
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from pubsub_cluster.language.errors import LimitError, ProtocolError
 

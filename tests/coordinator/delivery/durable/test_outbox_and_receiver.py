@@ -10,8 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from pubsub_cluster.client.durable import AckTracker
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Staged
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas, Staged
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from tests.coordinator.delivery.durable.test_outbox import Disk
 

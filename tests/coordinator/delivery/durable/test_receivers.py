@@ -16,9 +16,9 @@ import pytest
 
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable import outbox_store, sender, service
+from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
