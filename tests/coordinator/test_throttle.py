@@ -9,7 +9,7 @@ import pytest
 
 from pubsub_cluster.coordinator import throttle
 from pubsub_cluster.coordinator.storage.change_log import Committed
-from pubsub_cluster.coordinator.subscriptions import change_queue as changes
+from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.throttle import REST_S_MAX, Throttle
@@ -32,7 +32,7 @@ class Clock:
         self.now_s = 100.0
         self.worked_s = 0.0
         known = SimpleNamespace(monotonic=lambda: self.now_s, thread_time=lambda: self.worked_s)
-        for module in (throttle, changes):
+        for module in (throttle, change_queue):
             monkeypatch.setattr(module, "time", known)
         monkeypatch.setattr(catalogue_compaction, "monotonic", lambda: self.now_s)
 

@@ -158,7 +158,7 @@ def test_a_subscription_waits_for_the_batches_before_it_and_for_no_others() -> N
     desk.closed(3)
     *_, retain, asked = backend.sent
     assert (retain.version, retain.accepted_us, retain.valid_until) == (3, 20, 100)
-    assert (asked.now_us, asked.retained_max, asked.items[0].version) == (50, 10, 7)
+    assert (asked.now_us, asked.told_max, asked.items[0].version) == (50, 10, 7)
     backend.says(wire.Retained(wire.Counts(1, 10, 1)))
     backend.says(wire.Found(asked.number, [b'{"count":1}']))
     assert orjson.loads(orjson.dumps(result))["retained"] == {"count": 1}

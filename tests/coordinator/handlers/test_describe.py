@@ -21,7 +21,7 @@ from pubsub_cluster.client.blocking import each
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.coordinator.handlers import describe as describe_module
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
-from pubsub_cluster.coordinator.storage import change_log as store
+from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.subscriptions import handle_order, row_versions
 from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
@@ -241,7 +241,7 @@ def test_a_listing_has_everything_that_lives_through_it_once(monkeypatch: pytest
 def test_subscriptions_that_were_made_together_are_read_at_once(desk: Desk) -> None:
     desk.keep(*(desk.registry.stage_subscribe({"id": f"s{i}", "expr": f"x = {i}"}) for i in range(20)))
     desk.flush()
-    with mock.patch.object(store, "decode_changes", wraps=store.decode_changes) as decoded:
+    with mock.patch.object(change_log, "decode_changes", wraps=change_log.decode_changes) as decoded:
         told = plain(describe(desk.registry, desk.store, [f"s{i}" for i in range(20)], True))
     assert [one["expr"] for one in told] == [f"x = {i}" for i in range(20)]
     assert decoded.call_count == 1

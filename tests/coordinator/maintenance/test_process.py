@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import verification
-from pubsub_cluster.coordinator.maintenance import process as keeper
+from pubsub_cluster.coordinator.maintenance import process
 from pubsub_cluster.coordinator.maintenance.backup import prepare_restore, write_backup
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, live_changes
@@ -43,8 +43,8 @@ def test_the_keeper_goes_on_with_a_catalogue_that_is_left(
         writer.unlink()
         return live_changes(connection, path, until)
 
-    monkeypatch.setattr(keeper if kind == "snapshot" else verification, "live_changes", moved)
-    done = keeper.do(task) if kind == "snapshot" else verification.verify(task)
+    monkeypatch.setattr(process if kind == "snapshot" else verification, "live_changes", moved)
+    done = process.do(task) if kind == "snapshot" else verification.verify(task)
     writer.close()
     if kind == "snapshot":
         assert done["subscriptions"] == len(expected)
