@@ -16,7 +16,7 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakKeyDictionary
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.row_positions import has_scheme, local_path
+from pubsub_cluster.pipeline.io.paths import has_scheme, local_path
 from pubsub_cluster.pipeline.output_kinds import (
     CHECKPOINT,
     COMPANIONS,

@@ -10,7 +10,7 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 
 REJECTS_REPORTED_MAX = 1_000

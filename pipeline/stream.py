@@ -23,7 +23,7 @@ from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.pipeline.io.parquet_files import find_files
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.match import match_events, match_found
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.task import JSON_COLUMN

@@ -88,7 +88,7 @@ def build(
         spark = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.build.job import build as build_layouts
         from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
-        from pubsub_cluster.pipeline.io.row_positions import absolute
+        from pubsub_cluster.pipeline.io.paths import absolute
         from pubsub_cluster.tuner.messages import STATISTICS_FILE
 
         made = build_layouts(

@@ -20,7 +20,7 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.prepare.raw import LEAVE_OUT, bad_file
 from pubsub_cluster.protocol.subscription_lines import read_item
 

@@ -10,7 +10,7 @@ import pyarrow.fs as pafs
 import pyarrow.parquet as pq
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 
 SUFFIX = ".parquet"
 FILE_ERRORS = (pa.ArrowException, OSError, EOFError)

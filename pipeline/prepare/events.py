@@ -12,7 +12,7 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.lines import LineReader, reader_of_lines
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.raw import (

@@ -16,7 +16,7 @@ from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.events import EVENTS_FOLDER, REJECTS_FOLDER, PreparedEvents

@@ -20,7 +20,7 @@ from pyspark.sql import Column, DataFrame, SparkSession, Window
 from pyspark.sql import functions as F
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.prepare.tables import BLOCK, CORRUPT, FILE, INDEX, REJECTS, ROW
 
 SUFFIXES = {

@@ -31,7 +31,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.row_positions import absolute
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.raw import (
