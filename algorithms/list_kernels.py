@@ -8,17 +8,20 @@ offset (0 if unallocated) and length. ``state[0]`` is the pool's high-water mark
 first free block of capacity 2**k to 2**(k + 1) - 1, whose first word points to the next.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.algorithms.kernel_types import ListArrays
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 CLASSES = 31
 
 
 @leaf
-def piece(lists: Any, size_class: Any) -> Any:
+def piece(lists: ListArrays, size_class: int) -> int:
     """Allocate a block of 2**size_class entries; return 0 if the pool is full."""
     _, pool, state = lists
     free = state[1 + size_class]
@@ -34,7 +37,7 @@ def piece(lists: Any, size_class: Any) -> Any:
 
 
 @leaf
-def release(lists: Any, start: Any) -> None:
+def release(lists: ListArrays, start: int) -> None:
     """Return a block to its free list."""
     _, pool, state = lists
     size_class = 0
@@ -45,7 +48,7 @@ def release(lists: Any, start: Any) -> None:
 
 
 @leaf
-def push(lists: Any, which: Any, number: Any) -> Any:
+def push(lists: ListArrays, which: int, number: int) -> bool:
     """Append a number to a list; return False, with nothing changed, if the pool is full."""
     heads, pool, _ = lists
     start, size = heads[which, 0], heads[which, 1]
@@ -68,7 +71,7 @@ def push(lists: Any, which: Any, number: Any) -> Any:
 
 
 @leaf
-def remove(lists: Any, which: Any, number: Any) -> Any:
+def remove(lists: ListArrays, which: int, number: int) -> int:
     """Swap-remove a number that occurs once in a list; return the number of comparisons."""
     heads, pool, _ = lists
     start, size = heads[which, 0], heads[which, 1]
@@ -84,7 +87,7 @@ def remove(lists: Any, which: Any, number: Any) -> Any:
 
 
 @kernel
-def lay_out(heads: Any, pool: Any, write: Any) -> Any:
+def lay_out(heads: I4, pool: I4, write: bool) -> int:
     """Give each list a piece of exactly its length, one after the other, and empty it.
 
     Parameters
@@ -114,7 +117,7 @@ def lay_out(heads: Any, pool: Any, write: Any) -> Any:
 
 
 @kernel
-def push_all(lists: Any, which: Any, numbers: Any, begin: Any) -> Any:
+def push_all(lists: ListArrays, which: I4 | I8, numbers: I4 | I8, begin: int) -> int:
     """Append number i to list ``which[i]`` from `begin` on; return where it stopped."""
     for at in range(begin, which.shape[0]):
         if not push(lists, which[at], numbers[at]):
@@ -123,7 +126,7 @@ def push_all(lists: Any, which: Any, numbers: Any, begin: Any) -> Any:
 
 
 @kernel
-def remove_all(lists: Any, which: Any, numbers: Any) -> Any:
+def remove_all(lists: ListArrays, which: I4 | I8, numbers: I4 | I8) -> int:
     """Remove number i from list ``which[i]``; return the number of comparisons."""
     compared = 0
     for at in range(which.shape[0]):

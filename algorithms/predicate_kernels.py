@@ -9,10 +9,13 @@ attribute + comparison`` of `slots` holds offset, length and capacity, and ``top
 high-water mark. Reference implementations are in `predicate_reference`.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.algorithms.kernel_types import PredicateArrays
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COMPARISONS = 6
@@ -21,7 +24,7 @@ CAPACITY_MIN = 4
 
 
 @leaf
-def first_not_below(constants: Any, begin: Any, stop: Any, value: Any, probes: Any) -> Any:
+def first_not_below(constants: F8, begin: int, stop: int, value: float, probes: I8) -> int:
     """Return the first place in the sorted ``constants[begin:stop]`` that is not below a value."""
     while begin < stop:
         middle = (begin + stop) >> 1
@@ -34,7 +37,7 @@ def first_not_below(constants: Any, begin: Any, stop: Any, value: Any, probes: A
 
 
 @leaf
-def satisfied(index: Any, row: Any, found: Any, counters: Any) -> Any:
+def satisfied(index: PredicateArrays, row: F8, found: I4, counters: I8) -> int:
     """Write the ids of the predicates that an event satisfies; return how many.
 
     Parameters
@@ -83,13 +86,13 @@ def satisfied(index: Any, row: Any, found: Any, counters: Any) -> Any:
 
 
 @kernel
-def satisfied_by(index: Any, row: Any, found: Any, counters: Any) -> Any:
+def satisfied_by(index: PredicateArrays, row: F8, found: I4, counters: I8) -> int:
     """See `satisfied`, for callers that are not compiled."""
     return satisfied(index, row, found, counters)
 
 
 @leaf
-def _ensure_capacity(index: Any, slot: Any) -> Any:
+def _ensure_capacity(index: PredicateArrays, slot: int) -> bool:
     """Double a full slot's capacity; return False if the arena is full."""
     slots, constants, ids, top = index
     begin, size = slots[slot, 0], slots[slot, 1]
@@ -105,7 +108,7 @@ def _ensure_capacity(index: Any, slot: Any) -> Any:
 
 
 @kernel
-def intern(index: Any, slot: Any, constant: Any, number: Any) -> Any:
+def intern(index: PredicateArrays, slot: int, constant: float, number: int) -> int:
     """Return the id of a predicate, which becomes `number` if it is not there; -1: the arena is full."""
     slots, constants, ids, _ = index
     begin, size = slots[slot, 0], slots[slot, 1]
@@ -131,7 +134,7 @@ def intern(index: Any, slot: Any, constant: Any, number: Any) -> Any:
 
 
 @kernel
-def known_until(index: Any, slot: Any, constant: Any, number: Any, begin: Any) -> Any:
+def known_until(index: PredicateArrays, slot: I8, constant: F8, number: I4, begin: int) -> int:
     """Write the ids of predicates from `begin` on; return the place of the first that is not there.
 
     Parameters
@@ -163,7 +166,7 @@ def known_until(index: Any, slot: Any, constant: Any, number: Any, begin: Any) -
 
 
 @kernel
-def forget(index: Any, slot: Any, constant: Any) -> Any:
+def forget(index: PredicateArrays, slot: int, constant: float) -> None:
     """Remove an existing predicate from its slot."""
     slots, constants, ids, _ = index
     begin, size = slots[slot, 0], slots[slot, 1]

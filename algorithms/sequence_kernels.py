@@ -5,12 +5,15 @@ linear probing. A slot holds a key id or -1, and key i is ``words[starts[i]:star
 implementations are in `sequence_reference`.
 """
 
-from __future__ import annotations
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
 
-from typing import Any
+from __future__ import annotations
 
 import numpy as np
 
+from pubsub_cluster.algorithms.kernel_types import SequenceArrays
+from pubsub_cluster.language.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 _SEED = np.uint64(0xCBF29CE484222325)
@@ -19,7 +22,7 @@ _SHIFT = np.uint64(32)
 
 
 @leaf
-def slot_of(table: Any, words: Any, begin: Any, size: Any) -> Any:
+def slot_of(table: SequenceArrays, words: U8, begin: int, size: int) -> np.int64:
     """Return the slot of the key ``words[begin:begin + size]``, or the free one where it would be."""
     slots, starts, known, _ = table
     mixed = _SEED
@@ -40,7 +43,7 @@ def slot_of(table: Any, words: Any, begin: Any, size: Any) -> Any:
 
 
 @kernel
-def add_all(table: Any, words: Any, stops: Any, numbers: Any, begin: Any) -> Any:
+def add_all(table: SequenceArrays, words: U8, stops: I8, numbers: I4, begin: int) -> int:
     """Find or add the keys from `begin` on; return where it stopped.
 
     Parameters
@@ -72,7 +75,7 @@ def add_all(table: Any, words: Any, stops: Any, numbers: Any, begin: Any) -> Any
 
 
 @kernel
-def enter_all(table: Any) -> Any:
+def enter_all(table: SequenceArrays) -> int:
     """Give all keys their slots; none has one yet."""
     slots, starts, known, count = table
     for key in range(count[0]):

@@ -28,8 +28,7 @@ def read_lines(file: BinaryIO, with_pauses: bool = False) -> Iterator[bytes]:
     EventError
         Reading failed, for example on a truncated gzip file.
     """
-    from pubsub_cluster.readers.log_files import BYTE_ORDER_MARK, unpacked, unreadable
-    from pubsub_cluster.sigma_rules.documents import UNREADABLE
+    from pubsub_cluster.readers.log_files import BYTE_ORDER_MARK, UNREADABLE, unpacked, unreadable
 
     try:
         lines: Iterable[bytes] = unpacked(file, head_of(file))

@@ -73,26 +73,26 @@ class HTreeCore(RangeCore):
     def _build(self, ranges: Ranges) -> I8:
         self._plan(self._given or chosen_plan(ranges))
         bucket = np.empty(ranges.rows, np.int64)
-        kernels.first_buckets(tuple(ranges), tuple(self.index), self._cells, bucket)
+        kernels.first_buckets(ranges[:], self.index[:], self._cells, bucket)
         order = np.argsort(bucket.astype(np.int32), kind="stable")
         del bucket
         self.store = Store(ranges.taken(order, self.index.slot))
-        rows = tuple(self.store.columns)
-        kernels.count_copies(rows, 0, ranges.rows, tuple(self.index), self._cells, self.lists.heads)
+        rows = self.store.columns[:]
+        kernels.count_copies(rows, 0, ranges.rows, self.index[:], self._cells, self.lists.heads)
         self.lists.lay_out()
         self._insert(0, ranges.rows)
         return order
 
     def _insert(self, first: int, stop: int) -> None:
         progress = np.array([first, 0], np.int64)
-        rows = tuple(self.store.columns)
-        while not kernels.add_rows(rows, stop, tuple(self.index), self._cells, self.lists.arrays, progress):
+        rows = self.store.columns[:]
+        while not kernels.add_rows(rows, stop, self.index[:], self._cells, self.lists.arrays, progress):
             self.lists.grow()
 
     def _delete(self, rows: I8) -> None:
-        columns = tuple(self.store.columns)
+        columns = self.store.columns[:]
         self.compared += int(
-            kernels.remove_rows(columns, rows, tuple(self.index), self._cells, self.lists.arrays)
+            kernels.remove_rows(columns, rows, self.index[:], self._cells, self.lists.arrays)
         )
 
     def positions(self, values: Any) -> Any:
@@ -108,7 +108,7 @@ class HTreeCore(RangeCore):
         return self.positions(values)
 
     def _search(self, values: Any, prepared: Any, most: int, begin: int, stops: I8, found: Any) -> int:
-        data = tuple(self.store.columns), tuple(self.index), self.lists.arrays
+        data = self.store.columns[:], self.index[:], self.lists.arrays
         return int(kernels.match(data, values, prepared, most, self._work, begin, stops, found, self.seen))
 
     @property

@@ -13,13 +13,17 @@ Correctness needs only that positions lie in [0, 1] and stay monotonic in the va
 Reference implementations are in `htree/reference.py`.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
 import math
-from typing import Any
 
 from pubsub_cluster.algorithms.htree.range_kernels import satisfied
+from pubsub_cluster.algorithms.kernel_types import BucketIndex, ListArrays, Numeric, RangeArrays
 from pubsub_cluster.algorithms.list_kernels import push, remove
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 
@@ -28,7 +32,7 @@ STEP = 4
 
 
 @leaf
-def position(value: Any, slot: Any, line: Any, knots: Any) -> Any:
+def position(value: float, slot: int, line: F8, knots: F8) -> float:
     """Return where a value lies in [0, 1] on an indexed attribute."""
     count = knots.shape[1]
     if count:
@@ -46,13 +50,13 @@ def position(value: Any, slot: Any, line: Any, knots: Any) -> Any:
 
 
 @leaf
-def nearest(at: Any, cells: Any) -> Any:
+def nearest(at: float, cells: int) -> int:
     """Return the cell with the nearest centre, the lower of two; `at` in segments."""
     return int(min(max(math.ceil(at - 0.5) - 1.0, 0.0), cells - 2.0))
 
 
 @leaf
-def cells_of_range(low: Any, high: Any, cells: Any) -> Any:
+def cells_of_range(low: float, high: float, cells: int) -> tuple[int, int]:
     """Return the first and the last of the cells that have a range between two positions.
 
     The range is split in pieces no wider than a segment; each lies wholly in the cell with the nearest centre
@@ -69,7 +73,7 @@ def cells_of_range(low: Any, high: Any, cells: Any) -> Any:
 
 
 @leaf
-def place_row(rows: Any, row: Any, index: Any, first: Any, last: Any) -> Any:
+def place_row(rows: RangeArrays, row: int, index: BucketIndex, first: I8, last: I8) -> int:
     """Find a row's cells on all indexed attributes and return its number of buckets.
 
     While that exceeds the copy limit, the widest range is treated as unconstrained.
@@ -97,7 +101,7 @@ def place_row(rows: Any, row: Any, index: Any, first: Any, last: Any) -> Any:
 
 
 @leaf
-def bucket_of(copy: Any, base: Any, first: Any, last: Any) -> Any:
+def bucket_of(copy: int, base: I8, first: I8, last: I8) -> int:
     """Return the bucket of a row's copy; copy 0 has the lowest number."""
     bucket = 0
     for slot in range(base.shape[0] - 1, -1, -1):
@@ -111,7 +115,7 @@ def bucket_of(copy: Any, base: Any, first: Any, last: Any) -> Any:
 
 
 @kernel
-def first_buckets(rows: Any, index: Any, cells: Any, bucket: Any) -> Any:
+def first_buckets(rows: RangeArrays, index: BucketIndex, cells: tuple[I8, I8], bucket: I8) -> int:
     """Find the bucket of the first copy of each row; return the number of all copies.
 
     Parameters
@@ -133,7 +137,9 @@ def first_buckets(rows: Any, index: Any, cells: Any, bucket: Any) -> Any:
 
 
 @kernel
-def count_copies(rows: Any, begin: Any, stop: Any, index: Any, cells: Any, heads: Any) -> None:
+def count_copies(
+    rows: RangeArrays, begin: int, stop: int, index: BucketIndex, cells: tuple[I8, I8], heads: I4
+) -> None:
     """Add the rows [begin, stop) to the lengths of their lists."""
     first, last = cells
     for row in range(begin, stop):
@@ -142,7 +148,9 @@ def count_copies(rows: Any, begin: Any, stop: Any, index: Any, cells: Any, heads
 
 
 @kernel
-def add_rows(rows: Any, stop: Any, index: Any, cells: Any, lists: Any, progress: Any) -> Any:
+def add_rows(
+    rows: RangeArrays, stop: int, index: BucketIndex, cells: tuple[I8, I8], lists: ListArrays, progress: I8
+) -> bool:
     """Push rows to the lists of their buckets.
 
     Parameters
@@ -173,7 +181,9 @@ def add_rows(rows: Any, stop: Any, index: Any, cells: Any, lists: Any, progress:
 
 
 @kernel
-def remove_rows(rows: Any, gone: Any, index: Any, cells: Any, lists: Any) -> Any:
+def remove_rows(
+    rows: RangeArrays, gone: I8, index: BucketIndex, cells: tuple[I8, I8], lists: ListArrays
+) -> int:
     """Remove rows from their buckets; return the number of comparisons."""
     first, last = cells
     compared = 0
@@ -185,7 +195,7 @@ def remove_rows(rows: Any, gone: Any, index: Any, cells: Any, lists: Any) -> Any
 
 
 @kernel
-def positions(values: Any, attributes: Any, line: Any, knots: Any, out: Any) -> None:
+def positions(values: Numeric, attributes: I8, line: F8, knots: F8, out: F8) -> None:
     """Find where events lie on indexed attributes.
 
     Parameters
@@ -207,7 +217,7 @@ def positions(values: Any, attributes: Any, line: Any, knots: Any, out: Any) -> 
 
 
 @leaf
-def probe(at: Any, index: Any, heads: Any, work: Any) -> Any:
+def probe(at: F8, index: BucketIndex, heads: I4, work: tuple[I8, I8, I8, I8]) -> tuple[int, int]:
     """List the buckets of an event that are not empty; return how many, and how many were looked at."""
     base, cells = index[3], index[4]
     digits, counts, turn, spans = work
@@ -247,7 +257,7 @@ def probe(at: Any, index: Any, heads: Any, work: Any) -> Any:
 
 
 @leaf
-def look_ahead(rows: Any, pool: Any, spans: Any, span: Any, used: Any) -> None:
+def look_ahead(rows: RangeArrays, pool: I4, spans: I8, span: int, used: int) -> None:
     """Prefetch the first row of upcoming buckets in three stages: id, offsets, ranges."""
     stops, attribute, lo, hi = rows
     if span + 3 * STEP < used:
@@ -263,8 +273,16 @@ def look_ahead(rows: Any, pool: Any, spans: Any, span: Any, used: Any) -> None:
 
 @kernel
 def match(
-    data: Any, values: Any, at: Any, most: Any, work: Any, begin: Any, stops: Any, found: Any, seen: Any
-) -> Any:
+    data: tuple[RangeArrays, BucketIndex, ListArrays],
+    values: Numeric,
+    at: F8,
+    most: int,
+    work: tuple[I8, I8, I8, I8],
+    begin: int,
+    stops: I8,
+    found: I4,
+    seen: I8,
+) -> int:
     """Find the rows that match each event of [begin, n) (HTREE section 3.1).
 
     Parameters

@@ -4,15 +4,18 @@
 `values` is T[events, attributes]. Reference versions are in `htree/reference.py`.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.algorithms.kernel_types import Numeric, RangeArrays
+from pubsub_cluster.language.arrays import I2, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 
 @leaf
-def satisfied(rows: Any, row: Any, values: Any, event: Any) -> Any:
+def satisfied(rows: RangeArrays, row: int, values: Numeric, event: int) -> bool:
     """Return whether an event satisfies all ranges of a row, stopping at the first failure."""
     stops, attribute, lo, hi = rows
     for at in range(stops[row], stops[row + 1]):
@@ -23,7 +26,7 @@ def satisfied(rows: Any, row: Any, values: Any, event: Any) -> Any:
 
 
 @kernel
-def scan(rows: Any, alive: Any, values: Any, most: Any, begin: Any, stops: Any, found: Any) -> Any:
+def scan(rows: RangeArrays, alive: U1, values: Numeric, most: int, begin: int, stops: I8, found: I4) -> int:
     """Compare each event of [begin, n) with all rows (Simple, HTREE section 5.1).
 
     Parameters
@@ -60,7 +63,7 @@ def scan(rows: Any, alive: Any, values: Any, most: Any, begin: Any, stops: Any, 
 
 
 @kernel
-def gather(rows: Any, order: Any, slot: Any, out: Any) -> None:
+def gather(rows: RangeArrays, order: I8, slot: I2, out: RangeArrays) -> None:
     """Copy rows in a new order, each with its ranges on some attributes last.
 
     Parameters

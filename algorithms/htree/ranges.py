@@ -57,7 +57,7 @@ class Ranges(NamedTuple):
         stops = np.zeros(len(rows) + 1, np.int64)
         np.cumsum(np.diff(self.stops)[rows], out=stops[1:])
         found = Ranges(stops, *(np.empty(int(stops[-1]), column.dtype) for column in self[1:]))
-        gather(tuple(self), rows, slot, tuple(found))
+        gather(self[:], rows, slot, found[:])
         return found
 
 

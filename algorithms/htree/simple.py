@@ -35,7 +35,7 @@ class SimpleCore(RangeCore):
 
     def _search(self, values: Any, prepared: Any, most: int, begin: int, stops: I8, found: Any) -> int:
         alive = self.store.alive[: self.store.rows]
-        return int(scan(tuple(self.store.columns), alive, values, most, begin, stops, found))
+        return int(scan(self.store.columns[:], alive, values, most, begin, stops, found))
 
     @property
     def bytes(self) -> int:

@@ -86,7 +86,7 @@ class TamaCore(RangeCore):
         low, high = np.empty(used, np.int16), np.empty(used, np.int16)
         ends = np.cumsum(np.bincount(ranges.attribute[:used], minlength=attributes))
         place = np.concatenate((np.zeros(1, np.int64), ends[:-1]))[:attributes]
-        kernels.split(tuple(ranges), self._line, place, owner, low, high)
+        kernels.split(ranges[:], self._line, place, owner, low, high)
         parts = [slice(*bounds) for bounds in itertools.pairwise([0, *ends.tolist()])]
         mine = [self.lists.heads[NODES * at : NODES * (at + 1)] for at in range(attributes)]
         self.pieces = sum(
@@ -106,13 +106,13 @@ class TamaCore(RangeCore):
         self._push(first, stop)
 
     def _delete(self, rows: I8) -> None:
-        columns = tuple(self.store.columns)
+        columns = self.store.columns[:]
         self.compared += int(kernels.remove_rows(columns, rows, self._line, self._work, self.lists.arrays))
         self._size[rows] = GONE
 
     def _push(self, first: int, stop: int) -> None:
         progress = np.array([first, 0, 0], np.int64)
-        rows = tuple(self.store.columns)
+        rows = self.store.columns[:]
         while not kernels.add_rows(rows, stop, self._line, self._work, self.lists.arrays, progress):
             self.lists.grow()
 
@@ -141,7 +141,7 @@ class TamaCore(RangeCore):
         if begin == 0:
             self.seen = np.zeros((len(values), 3), np.int64)
         rows = self.store.rows
-        data = tuple(self.store.columns), self._line, self.lists.arrays
+        data = self.store.columns[:], self._line, self.lists.arrays
         size, counter = self._size[:rows], self._counter[:rows]
         return int(kernels.match(data, values, size, counter, most, begin, stops, found, self.seen))
 

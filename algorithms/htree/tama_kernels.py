@@ -6,13 +6,17 @@ x``. `line` is float64[attributes, 3]: lowest and highest value, and LEAVES / (h
 Reference versions are in `htree/reference.py`.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
 import math
-from typing import Any
 
 from pubsub_cluster.algorithms.htree.range_kernels import satisfied
+from pubsub_cluster.algorithms.kernel_types import ListArrays, Numeric, RangeArrays
 from pubsub_cluster.algorithms.list_kernels import push, remove
+from pubsub_cluster.language.arrays import F8, I2, I4, I8, U2
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 LEVELS = 13
@@ -23,14 +27,14 @@ GONE = 65_535
 
 
 @leaf
-def leaf_of(value: Any, line: Any, attribute: Any) -> Any:
+def leaf_of(value: float, line: F8, attribute: int) -> int:
     """Return the last-level cell of a value; monotonic in the value."""
     inside = min(max(float(value), line[attribute, 0]), line[attribute, 1])
     return min(int((0.5 * inside - 0.5 * line[attribute, 0]) * line[attribute, 2]), LEAVES - 1)
 
 
 @leaf
-def pieces(low: Any, high: Any, out: Any) -> Any:
+def pieces(low: int, high: int, out: I8) -> int:
     """List the fewest nodes that make up the cells low to high of the last level; return how many."""
     left, right = low + LEAVES, high + LEAVES + 1
     count = 0
@@ -49,7 +53,7 @@ def pieces(low: Any, high: Any, out: Any) -> Any:
 
 
 @kernel
-def split(rows: Any, line: Any, place: Any, owner: Any, low: Any, high: Any) -> None:
+def split(rows: RangeArrays, line: F8, place: I8, owner: I4, low: I2, high: I2) -> None:
     """Sort ranges by attribute: a build that fills the lists of one attribute after the other stays in cache.
 
     Parameters
@@ -75,7 +79,7 @@ def split(rows: Any, line: Any, place: Any, owner: Any, low: Any, high: Any) -> 
 
 
 @kernel
-def count_pieces(low: Any, high: Any, work: Any, heads: Any) -> Any:
+def count_pieces(low: I2, high: I2, work: I8, heads: I4) -> int:
     """Add the pieces of ranges of one attribute to the lengths of its lists; return how many there are."""
     total = 0
     for at in range(low.shape[0]):
@@ -87,7 +91,7 @@ def count_pieces(low: Any, high: Any, work: Any, heads: Any) -> Any:
 
 
 @kernel
-def fill(owner: Any, low: Any, high: Any, work: Any, heads: Any, pool: Any) -> None:
+def fill(owner: I4, low: I2, high: I2, work: I8, heads: I4, pool: I4) -> None:
     """Append rows to the lists of one attribute, which have room for them."""
     for at in range(low.shape[0]):
         for piece in range(pieces(low[at], high[at], work)):
@@ -97,7 +101,7 @@ def fill(owner: Any, low: Any, high: Any, work: Any, heads: Any, pool: Any) -> N
 
 
 @kernel
-def add_rows(rows: Any, stop: Any, line: Any, work: Any, lists: Any, progress: Any) -> Any:
+def add_rows(rows: RangeArrays, stop: int, line: F8, work: I8, lists: ListArrays, progress: I8) -> bool:
     """Push rows to the lists of their pieces.
 
     Parameters
@@ -132,7 +136,7 @@ def add_rows(rows: Any, stop: Any, line: Any, work: Any, lists: Any, progress: A
 
 
 @kernel
-def remove_rows(rows: Any, gone: Any, line: Any, work: Any, lists: Any) -> Any:
+def remove_rows(rows: RangeArrays, gone: I8, line: F8, work: I8, lists: ListArrays) -> int:
     """Remove rows from the lists of their pieces; return the number of comparisons."""
     stops, attribute, lo, hi = rows
     compared = 0
@@ -147,7 +151,7 @@ def remove_rows(rows: Any, gone: Any, line: Any, work: Any, lists: Any) -> Any:
 
 
 @leaf
-def _count(counter: Any, values: Any, event: Any, line: Any, lists: Any) -> Any:
+def _count(counter: U2, values: Numeric, event: int, line: F8, lists: ListArrays) -> int:
     """Count the satisfied ranges of each row; return how many counts that took."""
     heads, pool, _ = lists
     counted = 0
@@ -166,8 +170,16 @@ def _count(counter: Any, values: Any, event: Any, line: Any, lists: Any) -> Any:
 
 @kernel
 def match(
-    data: Any, values: Any, size: Any, counter: Any, most: Any, begin: Any, stops: Any, found: Any, seen: Any
-) -> Any:
+    data: tuple[RangeArrays, F8, ListArrays],
+    values: Numeric,
+    size: U2,
+    counter: U2,
+    most: int,
+    begin: int,
+    stops: I8,
+    found: I4,
+    seen: I8,
+) -> int:
     """Find the rows that match each event of [begin, n): count, then verify whose counts are complete.
 
     Parameters

@@ -14,6 +14,8 @@ ones.
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
@@ -45,7 +47,7 @@ class Aguilera:
         # A position is where a path has come to: it has a chain of tests, and subscriptions that end there.
         self._first_test, self._first_place = np.full(1, -1, np.int32), np.full(1, -1, np.int32)
         self._next_place = np.zeros(0, np.int32)
-        self._tests = tuple(np.zeros(0, dtype) for dtype in _TEST_DTYPES)
+        self._tests: tuple[Any, ...] = tuple(np.zeros(0, dtype) for dtype in _TEST_DTYPES)
         self._edges = _empty_edges(_EDGES_LEAST)
         self._sizes = np.array([0, 1, 0, 0], np.int64)
         self._add(catalogue)

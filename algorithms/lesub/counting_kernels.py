@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 
+from pubsub_cluster.algorithms.kernel_types import EqualityArrays, ListArrays, PredicateArrays
 from pubsub_cluster.algorithms.predicate_kernels import EQ, GE, GT, LE, LT, satisfied
 from pubsub_cluster.algorithms.sequence_kernels import slot_of
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COUNTERS = 5
@@ -18,7 +18,13 @@ ABSENT_BITS = np.array([np.nan]).view(np.uint64)[0]
 
 
 @kernel
-def count_all(arrays: Any, bound: Any, event: Any, work: Any, counters: Any) -> Any:
+def count_all(
+    arrays: tuple[PredicateArrays, ListArrays, I8, I4],
+    bound: int,
+    event: F8,
+    work: tuple[I4, I4, I8],
+    counters: I8,
+) -> int:
     """Match an event: count for each conjunction its satisfied predicates, and compare each sum.
 
     Parameters
@@ -57,7 +63,7 @@ def count_all(arrays: Any, bound: Any, event: Any, work: Any, counters: Any) -> 
 
 
 @leaf
-def partly_satisfied(clusters: Any, bits: Any, words: Any, partial: Any, counters: Any) -> Any:
+def partly_satisfied(clusters: EqualityArrays, bits: U8, words: U8, partial: I4, counters: I8) -> int:
     """Write the conjunctions whose equalities an event satisfies, of those that have some; return how many.
 
     Parameters
@@ -96,7 +102,14 @@ def partly_satisfied(clusters: Any, bits: Any, words: Any, partial: Any, counter
 
 
 @kernel
-def count_rest(arrays: Any, bound: Any, event: Any, bits: Any, work: Any, counters: Any) -> Any:
+def count_rest(
+    arrays: tuple[EqualityArrays, PredicateArrays, ListArrays, I8, I4, I4],
+    bound: int,
+    event: F8,
+    bits: U8,
+    work: tuple[U8, I4, I4, I4, I8],
+    counters: I8,
+) -> int:
     """Match an event (equality preferred): clusters first, then sums of the other predicates.
 
     Parameters
@@ -145,7 +158,7 @@ def count_rest(arrays: Any, bound: Any, event: Any, bits: Any, work: Any, counte
 
 
 @leaf
-def holds(value: Any, comparison: Any, constant: Any) -> Any:
+def holds(value: float, comparison: int, constant: float) -> bool:
     """Whether a predicate holds for a value; NaN satisfies none."""
     if comparison == EQ:
         return value == constant
@@ -161,7 +174,13 @@ def holds(value: Any, comparison: Any, constant: Any) -> Any:
 
 
 @kernel
-def check_rest(arrays: Any, event: Any, bits: Any, work: Any, counters: Any) -> Any:
+def check_rest(
+    arrays: tuple[EqualityArrays, ListArrays, tuple[I4, I1, F8], I8],
+    event: F8,
+    bits: U8,
+    work: tuple[U8, I4, I8],
+    counters: I8,
+) -> int:
     """Match an event (nonequality quarantining): clusters first, then the other predicates, one by one.
 
     Parameters
@@ -198,7 +217,7 @@ def check_rest(arrays: Any, event: Any, bits: Any, work: Any, counters: Any) -> 
 
 
 @kernel
-def evaluate_all(arrays: Any, event: Any, found: Any, counters: Any) -> Any:
+def evaluate_all(arrays: tuple[I8, I8, I4, I1, F8], event: F8, found: I8, counters: I8) -> int:
     """Match an event by evaluating every conjunction (naive algorithm), up to its first false predicate.
 
     Parameters

@@ -26,12 +26,16 @@ sizes : int64[5]
     node whose path is not balanced yet.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
 import math
-from typing import Any
 
+from pubsub_cluster.algorithms.kernel_types import ForestArrays
 from pubsub_cluster.algorithms.lesub.counting_kernels import holds
+from pubsub_cluster.language.arrays import F8, I1, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 
 BELOW, ABOVE, AT = 0, 1, 2
@@ -45,13 +49,13 @@ PLACE_MARKS_MAX = 4 * DEPTH_MAX
 
 
 @leaf
-def _slot(node: Any, kind: Any) -> Any:
+def _slot(node: int, kind: int) -> int:
     """Return the place of a node's list in `heads`."""
     return LINKS * node + 2 + kind
 
 
 @leaf
-def _link(mark: Any, slot: Any, marks: Any, heads: Any) -> None:
+def _link(mark: int, slot: int, marks: I4, heads: I4) -> None:
     """Put a mark at the head of a node's list."""
     head = heads[slot]
     marks[mark, SLOT], marks[mark, NEXT], marks[mark, BEFORE] = slot, head, -1
@@ -61,7 +65,7 @@ def _link(mark: Any, slot: Any, marks: Any, heads: Any) -> None:
 
 
 @leaf
-def _add(interval: Any, slot: Any, marks: Any, heads: Any, own: Any, sizes: Any) -> None:
+def _add(interval: int, slot: int, marks: I4, heads: I4, own: I4, sizes: I8) -> None:
     """Mark an interval at a node; the caller ensures capacity."""
     mark, first = sizes[2], own[interval]
     if mark >= 0:
@@ -78,7 +82,7 @@ def _add(interval: Any, slot: Any, marks: Any, heads: Any, own: Any, sizes: Any)
 
 
 @leaf
-def _drop(mark: Any, marks: Any, heads: Any, own: Any, sizes: Any) -> None:
+def _drop(mark: int, marks: I4, heads: I4, own: I4, sizes: I8) -> None:
     """Take a mark away; free ones are linked by the link of their intervals."""
     before, after = marks[mark, BEFORE], marks[mark, NEXT]
     if before >= 0:
@@ -99,7 +103,7 @@ def _drop(mark: Any, marks: Any, heads: Any, own: Any, sizes: Any) -> None:
 
 
 @leaf
-def _note(slot: Any, marks: Any, heads: Any, seen: Any) -> None:
+def _note(slot: int, marks: I4, heads: I4, seen: I4) -> None:
     """Note the mark of each interval of a list."""
     mark = heads[slot]
     while mark >= 0:
@@ -108,32 +112,32 @@ def _note(slot: Any, marks: Any, heads: Any, seen: Any) -> None:
 
 
 @leaf
-def _is_in(interval: Any, slot: Any, marks: Any, seen: Any) -> Any:
+def _is_in(interval: int, slot: int, marks: I4, seen: I4) -> bool:
     """Return whether an interval is in a list; what was noted earlier may be free, or elsewhere, by now."""
     mark = seen[interval]
     return mark >= 0 and marks[mark, INTERVAL] == interval and marks[mark, SLOT] == slot
 
 
 @leaf
-def _height(node: Any, links: Any) -> Any:
+def _height(node: int, links: I4) -> int:
     return links[node, HEIGHT] if node >= 0 else 0
 
 
 @leaf
-def _measure(node: Any, links: Any) -> None:
+def _measure(node: int, links: I4) -> None:
     """Set the height of a node by those of its children."""
     below, above = _height(links[node, BELOW], links), _height(links[node, ABOVE], links)
     links[node, HEIGHT] = 1 + max(below, above)
 
 
 @leaf
-def _lean(node: Any, links: Any) -> Any:
+def _lean(node: int, links: I4) -> int:
     """Return the balance factor: left height minus right height."""
     return _height(links[node, BELOW], links) - _height(links[node, ABOVE], links)
 
 
 @routine
-def _rotate(top: Any, side: Any, forest: Any) -> Any:
+def _rotate(top: int, side: int, forest: ForestArrays) -> int:
     """Lift the child of `top` on one side above it; return the child, or -1 if marks may run out.
 
     With side `BELOW` let x be that child. What `top` had below it holds all that comes to x: it gets marks
@@ -176,7 +180,7 @@ def _rotate(top: Any, side: Any, forest: Any) -> Any:
 
 
 @routine
-def _balance(node: Any, forest: Any) -> Any:
+def _balance(node: int, forest: ForestArrays) -> int:
     """Rotate if one side is two levels deeper; return what is on top then, or -1 if marks may run out."""
     links = forest[1]
     lean = _lean(node, links)
@@ -195,7 +199,7 @@ def _balance(node: Any, forest: Any) -> Any:
 
 
 @routine
-def _add_key(tree: Any, at: Any, roots: Any, path: Any, forest: Any) -> Any:
+def _add_key(tree: int, at: float, roots: I4, path: I4, forest: ForestArrays) -> bool:
     """Add a key if it is not there, and balance its path; return whether that is done.
 
     If marks ran out, the key is there and the path is not balanced yet: the next call goes on.
@@ -236,7 +240,7 @@ def _add_key(tree: Any, at: Any, roots: Any, path: Any, forest: Any) -> Any:
 
 
 @routine
-def _place(interval: Any, lo: Any, hi: Any, root: Any, work: Any, forest: Any) -> None:
+def _place(interval: int, lo: float, hi: float, root: int, work: tuple[I4, F8], forest: ForestArrays) -> None:
     """Mark an interval, whose ends are keys, at the topmost places where it holds all.
 
     A node's values lie between two keys of its ancestors; without one, an infinity itself is among them.
@@ -266,7 +270,9 @@ def _place(interval: Any, lo: Any, hi: Any, root: Any, work: Any, forest: Any) -
 
 
 @kernel
-def insert(begin: Any, intervals: Any, roots: Any, work: Any, forest: Any) -> Any:
+def insert(
+    begin: int, intervals: tuple[I8, I4, F8, F8], roots: I4, work: tuple[I4, F8], forest: ForestArrays
+) -> int:
     """Take intervals [begin, n) into their trees; return how many are done, n or fewer if marks ran out.
 
     Parameters
@@ -302,7 +308,7 @@ def insert(begin: Any, intervals: Any, roots: Any, work: Any, forest: Any) -> An
 
 
 @kernel
-def remove(begin: Any, end: Any, forest: Any) -> None:
+def remove(begin: int, end: int, forest: ForestArrays) -> None:
     """Take the marks of intervals [begin, end) away; keys stay."""
     _, _, heads, marks, own, _, sizes = forest
     for interval in range(begin, end):
@@ -312,8 +318,15 @@ def remove(begin: Any, end: Any, forest: Any) -> None:
 
 @kernel
 def search(
-    values: Any, trees: Any, forest: Any, store: Any, begin: Any, stops: Any, found: Any, work: Any
-) -> Any:
+    values: F8,
+    trees: tuple[I4, I4],
+    forest: ForestArrays,
+    store: tuple[I8, I8, I4, I1, F8],
+    begin: int,
+    stops: I8,
+    found: I4,
+    work: I8,
+) -> int:
     """Find the conjunctions whose intervals hold the values of each event, and evaluate the rest of them.
 
     Parameters

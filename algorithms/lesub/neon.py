@@ -12,7 +12,7 @@ deleted entries outnumber live ones.
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import numpy as np
 
@@ -46,7 +46,7 @@ class Neon:
         self._kind = np.zeros(0, np.int32)
         self._numbers: dict[Operation, int] = {}
         self._first = np.zeros(0, np.int32)  # of each event type
-        self._operations = tuple(np.zeros(0, dtype) for dtype in _OPERATION_DTYPES)
+        self._operations: tuple[Any, ...] = tuple(np.zeros(0, dtype) for dtype in _OPERATION_DTYPES)
         self._next_row, self._place_of = np.zeros(0, np.int32), np.zeros(0, np.int32)
         self._need, self._count = np.zeros(0, np.int32), np.zeros(0, np.int32)
         self._always = np.zeros(0, np.int64)
@@ -94,7 +94,7 @@ class Neon:
         types = np.where((types >= 0) & (types < len(self._first)), types, -1).astype(np.int32)
         self.work = np.zeros((len(values), 3), np.int64)
         store = self._store
-        operations = self._first, *self._operations
+        operations: tuple[Any, ...] = self._first, *self._operations
         rows = self._next_row, self._place_of, store.constant
         need, count = self._need[: store.count], self._count[: store.count]
 

@@ -4,19 +4,21 @@ Nodes are indices into parallel arrays; -1 is null. Searches write per-event ope
 Reference implementations are in `lesub/tree_reference.py`.
 """
 
-from __future__ import annotations
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
 
-from typing import Any
+from __future__ import annotations
 
 import numpy as np
 
 from pubsub_cluster.algorithms.lesub.counting_kernels import holds
 from pubsub_cluster.algorithms.predicate_kernels import EQ
+from pubsub_cluster.language.arrays import F8, I1, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 
 @kernel
-def descend(values: Any, levels: Any, tree: Any, leaf_of: Any, work: Any) -> None:
+def descend(values: F8, levels: I4, tree: tuple[I4, I8, F8, I4], leaf_of: I4, work: I8) -> None:
     """Follow each event's only path through Gough and Smith's tree.
 
     Parameters
@@ -60,7 +62,7 @@ def descend(values: Any, levels: Any, tree: Any, leaf_of: Any, work: Any) -> Non
 
 
 @leaf
-def _edge(test: Any, bits: Any, edges: Any) -> Any:
+def _edge(test: int, bits: int, edges: tuple[I4, I8, I4]) -> int:
     """Return the place of a test's edge for a value in the hash table, or where it belongs."""
     edge_test, edge_bits = edges[0], edges[1]
     mask = edge_test.shape[0] - 1
@@ -73,7 +75,7 @@ def _edge(test: Any, bits: Any, edges: Any) -> Any:
 
 
 @kernel
-def rehash(old: Any, new: Any) -> None:
+def rehash(old: tuple[I4, I8, I4], new: tuple[I4, I8, I4]) -> None:
     """Copy the edges into an empty hash table; see `thread` for the format."""
     for at in range(old[0].shape[0]):
         if old[0][at] >= 0:
@@ -84,7 +86,9 @@ def rehash(old: Any, new: Any) -> None:
 
 
 @leaf
-def _order(attribute: Any, comparison: Any, constant: Any, test: Any, tests: Any) -> Any:
+def _order(
+    attribute: int, comparison: int, constant: float, test: int, tests: tuple[I4, I1, F8, I4, I4]
+) -> int:
     """Return a negative number, 0 or a positive one as a predicate's test is before, at or after another."""
     other = tests[1][test]
     if attribute != tests[0][test]:
@@ -99,7 +103,15 @@ def _order(attribute: Any, comparison: Any, constant: Any, test: Any, tests: Any
 
 
 @kernel
-def thread(begin: Any, end: Any, store: Any, positions: Any, tests: Any, edges: Any, sizes: Any) -> None:
+def thread(
+    begin: int,
+    end: int,
+    store: tuple[I8, I4, I1, F8, I8],
+    positions: tuple[I4, I4, I4],
+    tests: tuple[I4, I1, F8, I4, I4],
+    edges: tuple[I4, I8, I4],
+    sizes: I8,
+) -> None:
     """Take conjunctions into Aguilera et al.'s tree: each has one path; its predicates are in tests' order.
 
     Parameters
@@ -155,17 +167,17 @@ def thread(begin: Any, end: Any, store: Any, positions: Any, tests: Any, edges: 
 
 @kernel
 def walk(
-    values: Any,
-    bits: Any,
-    positions: Any,
-    tests: Any,
-    edges: Any,
-    stack: Any,
-    begin: Any,
-    stops: Any,
-    found: Any,
-    work: Any,
-) -> Any:
+    values: F8,
+    bits: I8,
+    positions: tuple[I4, I4, I4],
+    tests: tuple[I4, I1, F8, I4, I4],
+    edges: tuple[I4, I8, I4],
+    stack: I4,
+    begin: int,
+    stops: I8,
+    found: I4,
+    work: I8,
+) -> int:
     """Follow all paths of each event through Aguilera et al.'s tree; see `thread`, and `gather.Search`.
 
     Parameters
@@ -218,17 +230,17 @@ def walk(
 
 @kernel
 def query(
-    values: Any,
-    kinds: Any,
-    operations: Any,
-    rows: Any,
-    need: Any,
-    count: Any,
-    begin: Any,
-    stops: Any,
-    found: Any,
-    work: Any,
-) -> Any:
+    values: F8,
+    kinds: I4,
+    operations: tuple[I4, I4, I4, I1, I4, I4],
+    rows: tuple[I4, I4, F8],
+    need: I4,
+    count: I4,
+    begin: int,
+    stops: I8,
+    found: I4,
+    work: I8,
+) -> int:
     """Evaluate the predicates that NEON's operations lead to; see `gather.Search`.
 
     Parameters

@@ -63,7 +63,7 @@ class Searcher:
 
     def __init__(self, tree: Tree) -> None:
         self.tree = tree
-        self._arrays = tuple(np.ascontiguousarray(array) for array in tree[:7])
+        self._arrays: tuple[Any, ...] = tuple(np.ascontiguousarray(array) for array in tree[:7])
         longest = max(1, int(tree.child_count.max(initial=1)))
         self._scratch = (np.zeros(len(tree.first_child) + 1, np.int32), np.zeros(longest, np.uint8))
         self._found = np.empty(FOUND_LEAST, np.int32)

@@ -1,14 +1,17 @@
 """The point query kernel for `packed_tree.Tree`. Its reference implementation is in `reference`."""
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.algorithms.kernel_types import Numeric
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 
 @leaf
-def _inside(point: Any, lo: Any, hi: Any, start: Any, size: Any, mask: Any) -> Any:
+def _inside(point: Numeric, lo: Numeric, hi: Numeric, start: int, size: int, mask: U1) -> bool:
     """Say which of the boxes [start, start + size) hold a point; return whether any does."""
     for at in range(size):
         mask[at] = 1
@@ -24,7 +27,14 @@ def _inside(point: Any, lo: Any, hi: Any, start: Any, size: Any, mask: Any) -> A
 
 
 @kernel
-def search(points: Any, tree: Any, work: Any, begin: Any, stops: Any, found: Any) -> Any:
+def search(
+    points: Numeric,
+    tree: tuple[Numeric, Numeric, I4, I4, U1, Numeric, Numeric],
+    work: tuple[I4, U1, I8],
+    begin: int,
+    stops: I8,
+    found: I4,
+) -> int:
     """Find the boxes that hold each point of [begin, n).
 
     Parameters

@@ -6,12 +6,16 @@ predicates. A block of `UNFOLD` entries fills one cache line of a column. After 
 here: ``[j]`` for ``[k]``, a missing bit vector lookup, and the prefetch inside the inner loop.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
 from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.algorithms.kernel_types import PredicateArrays
 from pubsub_cluster.algorithms.predicate_kernels import EQ, satisfied
 from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     CAPACITY,
@@ -22,9 +26,11 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     ROW,
     START,
     TABLES,
+    ClusterArrays,
     find,
     hash_of,
 )
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 
@@ -40,7 +46,7 @@ def _holds(size: int) -> Any:
     if size == 0:
 
         @leaf
-        def nothing(_words: Any, _flags: Any, _at: Any, _stride: Any) -> Any:
+        def nothing(_words: I4, _flags: U1, _at: int, _stride: int) -> bool:
             return True
 
         return nothing
@@ -48,7 +54,7 @@ def _holds(size: int) -> Any:
     last = size - 1
 
     @leaf
-    def all_hold(words: Any, flags: Any, at: Any, stride: Any) -> Any:
+    def all_hold(words: I4, flags: U1, at: int, stride: int) -> bool:
         return before(words, flags, at, stride) and flags[words[at + last * stride]] != 0
 
     return all_hold
@@ -59,7 +65,7 @@ def _loop(size: int) -> Any:
     holds = _holds(size)
 
     @leaf
-    def entries(words: Any, flags: Any, bounds: Any, found: Any, count: Any) -> Any:
+    def entries(words: I4, flags: U1, bounds: tuple[int, int, int, int], found: I8, count: int) -> int:
         start, stride, first, stop = bounds
         for entry in range(start + first, start + stop):
             if holds(words, flags, entry, stride):
@@ -74,7 +80,7 @@ _0, _1, _2, _3, _4, _5, _6, _7, _8, _9, _10 = (_loop(size) for size in range(SPE
 
 
 @leaf
-def generic(words: Any, flags: Any, bounds: Any, size: Any, found: Any, count: Any) -> Any:
+def generic(words: I4, flags: U1, bounds: tuple[int, int, int, int], size: int, found: I8, count: int) -> int:
     """The unspecialised cluster loop, for any number of predicates."""
     start, stride, first, stop = bounds
     for entry in range(start + first, start + stop):
@@ -88,7 +94,7 @@ def generic(words: Any, flags: Any, bounds: Any, size: Any, found: Any, count: A
 
 
 @leaf
-def _ask_ahead(words: Any, start: Any, stride: Any, columns: Any, entry: Any) -> None:
+def _ask_ahead(words: I4, start: int, stride: int, columns: int, entry: int) -> None:
     for column in range(columns):
         prefetch(words, start + column * stride + entry + LOOKAHEAD)
 
@@ -97,7 +103,9 @@ def _blocks(loop: Any) -> Any:
     """Return a leaf that goes through a cluster, in blocks if columns are to be prefetched."""
 
     @leaf
-    def through(words: Any, flags: Any, cluster: Any, columns: Any, found: Any, count: Any) -> Any:
+    def through(
+        words: I4, flags: U1, cluster: tuple[int, int, int], columns: int, found: I8, count: int
+    ) -> int:
         start, stride, size = cluster
         if columns == 0:
             return loop(words, flags, (start, stride, 0, size), found, count)
@@ -116,7 +124,9 @@ _b0, _b1, _b2, _b3, _b4, _b5, _b6, _b7, _b8, _b9, _b10 = (
 
 
 @leaf
-def _any_size(words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, found: Any, count: Any) -> Any:
+def _any_size(
+    words: I4, flags: U1, cluster: tuple[int, int, int], rest: int, columns: int, found: I8, count: int
+) -> int:
     start, stride, size = cluster
     for first in range(0, size, UNFOLD):
         stop = min(first + UNFOLD, size)
@@ -126,7 +136,9 @@ def _any_size(words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, fou
 
 
 @leaf
-def check(words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, found: Any, count: Any) -> Any:
+def check(
+    words: I4, flags: U1, cluster: tuple[int, int, int], rest: int, columns: int, found: I8, count: int
+) -> int:
     """Append a cluster's matches at ``found[count]``; return the new count.
 
     Parameters
@@ -170,17 +182,17 @@ def check(words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, found: 
 
 @kernel
 def check_cluster(
-    words: Any, flags: Any, cluster: Any, rest: Any, columns: Any, found: Any, is_special: Any
-) -> Any:
+    words: I4, flags: U1, cluster: tuple[int, int, int], rest: int, columns: int, found: I8, is_special: bool
+) -> int:
     """See `check`; `is_special` False: by the loop for any number of predicates."""
-    none = np.int64(0)  # see `match_events`
+    none: Any = np.int64(0)  # see `match_events`
     if is_special:
         return check(words, flags, cluster, rest, columns, found, none)
     return _any_size(words, flags, cluster, rest, columns, found, none)
 
 
 @kernel
-def check_rows(words: Any, flags: Any, size: Any, rest: Any, found: Any) -> Any:
+def check_rows(words: I4, flags: U1, size: int, rest: int, found: I8) -> int:
     """As `check_cluster`, for entries stored row after row, each with its subscription behind."""
     count = 0
     for entry in range(size):
@@ -195,7 +207,7 @@ def check_rows(words: Any, flags: Any, size: Any, rest: Any, found: Any) -> Any:
 
 
 @kernel
-def count_reads(words: Any, flags: Any, cluster: Any, rest: Any, reads: Any) -> None:
+def count_reads(words: I4, flags: U1, cluster: tuple[int, int, int], rest: int, reads: I8) -> None:
     """Add to ``reads[i]`` how often column i is read in a cluster, and to ``lines[i]`` of which cache lines.
 
     `reads` is int64[2, columns].
@@ -215,7 +227,9 @@ def count_reads(words: Any, flags: Any, cluster: Any, rest: Any, reads: Any) -> 
 
 
 @kernel
-def test_predicates(index: Any, values: Any, first: Any, stops: Any, found: Any, counters: Any) -> Any:
+def test_predicates(
+    index: PredicateArrays, values: F8, first: int, stops: I8, found: I4, counters: I8
+) -> int:
     """First phase: write the predicates that events from `first` on satisfy; return the event not done.
 
     Parameters
@@ -243,7 +257,9 @@ def test_predicates(index: Any, values: Any, first: Any, stops: Any, found: Any,
 
 
 @leaf
-def candidates_of(held: Any, predicates: Any, bounds: Any, work: Any, counters: Any) -> Any:
+def candidates_of(
+    held: ClusterArrays, predicates: I4, bounds: tuple[int, int], work: tuple[U1, I4, I4, I8], counters: I8
+) -> int:
     """Set the bit vector and list the accesses that an event satisfies; return how many.
 
     Table lookups are pipelined: all hash slots are prefetched first, then their accesses.
@@ -284,13 +300,21 @@ def candidates_of(held: Any, predicates: Any, bounds: Any, work: Any, counters: 
 
 
 @kernel
-def list_candidates(held: Any, predicates: Any, work: Any, counters: Any) -> Any:
+def list_candidates(held: ClusterArrays, predicates: I4, work: tuple[U1, I4, I4, I8], counters: I8) -> int:
     """See `candidates_of`, for one event, for callers that are not compiled."""
     return candidates_of(held, predicates, (0, predicates.shape[0]), work, counters)
 
 
 @kernel
-def match_events(held: Any, owner: Any, predicates: Any, stops: Any, work: Any, out: Any, how: Any) -> Any:
+def match_events(
+    held: ClusterArrays,
+    owner: I8,
+    predicates: I4,
+    stops: I8,
+    work: tuple[U1, I4, I4, I8],
+    out: tuple[I8, I8, I8],
+    how: tuple[int, int, int, I8],
+) -> tuple[int, int]:
     """Run the second phase; return the first unprocessed event and the match count.
 
     Parameters
@@ -314,7 +338,7 @@ def match_events(held: Any, owner: Any, predicates: Any, stops: Any, work: Any, 
     for event in range(begin, end):
         bounds = (stops[event], stops[event + 1])
         count = candidates_of(held, predicates, bounds, work, counters)
-        matched = np.int64(0)  # not a literal: `check` would be compiled for that, too
+        matched: Any = np.int64(0)  # not a literal: `check` would be compiled for that, too
         for at in range(count):
             row = held.access[chosen[at], FIRST]
             while row >= 0:

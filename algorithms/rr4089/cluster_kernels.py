@@ -10,12 +10,16 @@ Kernels check capacity before each change and return how far they got, so the ca
 resume. Reference implementations are in `reference`.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
 from pubsub_cluster.algorithms.list_kernels import piece, release
 from pubsub_cluster.algorithms.predicate_kernels import EQ
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 WIDTH_MAX = 6
@@ -86,7 +90,7 @@ class ClusterArrays(NamedTuple):
 
 
 @leaf
-def hash_of(tables: Any, table: Any, equal: Any) -> Any:
+def hash_of(tables: I4, table: int, equal: I4) -> int:
     """Return the hash of a table's access for equalities by attribute; -1: one is missing."""
     value = int(table)
     for at in range(1, tables[table, 0] + 1):
@@ -98,7 +102,7 @@ def hash_of(tables: Any, table: Any, equal: Any) -> Any:
 
 
 @leaf
-def is_key(held: Any, access: Any, table: Any, equal: Any) -> Any:
+def is_key(held: ClusterArrays, access: int, table: int, equal: I4) -> bool:
     """Whether an access is the one of a table for equalities by attribute."""
     if held.access[access, TABLE] != table:
         return False
@@ -109,7 +113,7 @@ def is_key(held: Any, access: Any, table: Any, equal: Any) -> Any:
 
 
 @leaf
-def find(held: Any, table: Any, equal: Any, value: Any) -> Any:
+def find(held: ClusterArrays, table: int, equal: I4, value: int) -> int:
     """Return the place in `keys` of a table's access, or the free one where it would be."""
     mask = held.keys.shape[0] - 1
     at = value & mask
@@ -119,7 +123,7 @@ def find(held: Any, table: Any, equal: Any, value: Any) -> Any:
 
 
 @leaf
-def take(held: Any, subscription: Any) -> Any:
+def take(held: ClusterArrays, subscription: int) -> int:
     """Write a subscription's equalities into `mine`; return how many there are."""
     heads, pool, _ = held.parts
     start, size = heads[subscription, 0], heads[subscription, 1]
@@ -132,7 +136,7 @@ def take(held: Any, subscription: Any) -> Any:
 
 
 @leaf
-def leave(held: Any, subscription: Any) -> None:
+def leave(held: ClusterArrays, subscription: int) -> None:
     """Undo `take`."""
     heads, pool, _ = held.parts
     start, size = heads[subscription, 0], heads[subscription, 1]
@@ -141,7 +145,7 @@ def leave(held: Any, subscription: Any) -> None:
 
 
 @leaf
-def nu_in(held: Any, table: Any) -> Any:
+def nu_in(held: ClusterArrays, table: int) -> float:
     """Return nu of a table's access for the equalities in `mine`, or 2 if there is none."""
     nu = 1.0
     for at in range(1, held.tables[table, 0] + 1):
@@ -153,14 +157,14 @@ def nu_in(held: Any, table: Any) -> Any:
 
 
 @leaf
-def width_of(held: Any, access: Any) -> Any:
+def width_of(held: ClusterArrays, access: int) -> int:
     """Return the number of predicates of an access."""
     table = held.access[access, TABLE]
     return table if table < FIRST_TABLE else held.tables[table, 0]
 
 
 @leaf
-def nu_of(held: Any, access: Any) -> Any:
+def nu_of(held: ClusterArrays, access: int) -> float:
     """Return the probability that an event satisfies an access."""
     nu = 1.0
     for at in range(width_of(held, access)):
@@ -169,14 +173,14 @@ def nu_of(held: Any, access: Any) -> Any:
 
 
 @leaf
-def cost_of(held: Any, subscription: Any, weight: Any) -> Any:
+def cost_of(held: ClusterArrays, subscription: int, weight: float) -> float:
     """Return nu * checking of a subscription in its current cluster."""
     row = held.cluster[subscription]
     return nu_of(held, held.clusters[row, ACCESS]) * (1.0 + weight * held.clusters[row, REST])
 
 
 @leaf
-def choose(held: Any, subscription: Any, weight: Any) -> Any:
+def choose(held: ClusterArrays, subscription: int, weight: float) -> int:
     """Return the best access for equalities `mine`: a table or ``-1 - predicate`` (section 3.2.1).
 
     It minimises nu * checking, where checking is ``1 + weight * predicates left``; the first of equals, and
@@ -200,7 +204,7 @@ def choose(held: Any, subscription: Any, weight: Any) -> Any:
 
 
 @leaf
-def _access_for(held: Any, choice: Any) -> Any:
+def _access_for(held: ClusterArrays, choice: int) -> int:
     """Find or create the chosen access; the caller ensures capacity."""
     if choice == NONE:
         return 0
@@ -228,7 +232,7 @@ def _access_for(held: Any, choice: Any) -> Any:
 
 
 @leaf
-def _cluster_for(held: Any, access: Any, rest: Any) -> Any:
+def _cluster_for(held: ClusterArrays, access: int, rest: int) -> int:
     """Find or create an access's cluster for `rest` residual predicates; the caller ensures capacity."""
     row = held.access[access, FIRST]
     while row >= 0:
@@ -246,7 +250,7 @@ def _cluster_for(held: Any, access: Any, rest: Any) -> Any:
 
 
 @leaf
-def _widen(held: Any, row: Any) -> Any:
+def _widen(held: ClusterArrays, row: int) -> bool:
     """Roughly double a full cluster's capacity; return False if `words` is full."""
     clusters, words = held.clusters, held.words
     lines, count = clusters[row, REST] + 1, clusters[row, COUNT]
@@ -269,7 +273,7 @@ def _widen(held: Any, row: Any) -> Any:
 
 
 @leaf
-def push(held: Any, subscription: Any, choice: Any) -> Any:
+def push(held: ClusterArrays, subscription: int, choice: int) -> bool:
     """Insert a subscription, with its equalities in `mine`, at `choice`; return False if full."""
     counts, clusters, words = held.counts, held.clusters, held.words
     full = counts[ACCESSES] + 1 > held.access.shape[0] or counts[CLUSTERS] + 1 > clusters.shape[0]
@@ -300,7 +304,7 @@ def push(held: Any, subscription: Any, choice: Any) -> Any:
 
 
 @leaf
-def take_out(held: Any, row: Any, place: Any) -> None:
+def take_out(held: ClusterArrays, row: int, place: int) -> None:
     """Take an entry out of a cluster; the last takes its place."""
     clusters, words = held.clusters, held.words
     start, stride, last = clusters[row, START], clusters[row, CAPACITY], clusters[row, COUNT] - 1
@@ -316,7 +320,7 @@ def take_out(held: Any, row: Any, place: Any) -> None:
 
 
 @kernel
-def place_all(held: Any, subscriptions: Any, begin: Any, weight: Any) -> Any:
+def place_all(held: ClusterArrays, subscriptions: I4, begin: int, weight: float) -> int:
     """Put subscriptions from `begin` on into their best clusters; return where it stopped.
 
     One that is already placed moves if another access is better or its table was dropped.
@@ -341,7 +345,7 @@ def place_all(held: Any, subscriptions: Any, begin: Any, weight: Any) -> Any:
 
 
 @kernel
-def remove_all(held: Any, subscriptions: Any) -> None:
+def remove_all(held: ClusterArrays, subscriptions: I4) -> None:
     """Take subscriptions out of their clusters."""
     for at in range(subscriptions.shape[0]):
         subscription = subscriptions[at]
@@ -350,7 +354,7 @@ def remove_all(held: Any, subscriptions: Any) -> None:
 
 
 @kernel
-def rehash(held: Any, keys: Any) -> None:
+def rehash(held: ClusterArrays, keys: I4) -> None:
     """Rehash all multi-predicate accesses into a larger, empty table."""
     mask = keys.shape[0] - 1
     for old in range(held.keys.shape[0]):
@@ -368,7 +372,7 @@ def rehash(held: Any, keys: Any) -> None:
 
 
 @kernel
-def members_of(held: Any, rows: Any, found: Any) -> Any:
+def members_of(held: ClusterArrays, rows: I4, found: I4) -> int:
     """Write the subscriptions of clusters; return how many."""
     count = 0
     for at in range(rows.shape[0]):

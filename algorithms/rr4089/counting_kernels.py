@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.algorithms.kernel_types import ListArrays
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel
 
 HITS = 1
@@ -11,7 +11,14 @@ HITS = 1
 
 
 @kernel
-def count_hits(arrays: Any, predicates: Any, stops: Any, hits: Any, out: Any, how: Any) -> Any:
+def count_hits(
+    arrays: tuple[ListArrays, I8, I4, I4],
+    predicates: I4,
+    stops: I8,
+    hits: U1,
+    out: tuple[I8, I8],
+    how: tuple[int, int, I8],
+) -> tuple[int, int]:
     """Match events; return the first unprocessed event and the match count.
 
     Parameters

@@ -7,15 +7,17 @@ adds its gain (nu * checking), 1 and the predicate references saved to `sums`. R
 in `reference`.
 """
 
-from __future__ import annotations
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
 
-from typing import Any
+from __future__ import annotations
 
 from pubsub_cluster.algorithms.predicate_kernels import EQ
 from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     ACCESS,
     BETTER,
     COUNT,
+    ClusterArrays,
     choose,
     cost_of,
     leave,
@@ -24,6 +26,7 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     take,
     width_of,
 )
+from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 GAIN, MOVERS, SAVED = range(3)
@@ -31,7 +34,7 @@ GAIN, MOVERS, SAVED = range(3)
 
 
 @leaf
-def place_of(masks: Any, mask: Any) -> Any:
+def place_of(masks: I8, mask: int) -> int:
     """Return where a schema is in the hash, or would be."""
     last = masks.shape[0] - 1
     folded = (mask ^ (mask >> 31)) & 0x7FFFFFFF
@@ -42,7 +45,7 @@ def place_of(masks: Any, mask: Any) -> Any:
 
 
 @leaf
-def _add(schemas: Any, mask: Any, gain: Any, saved: Any, sign: Any) -> None:
+def _add(schemas: tuple[I8, F8, I8], mask: int, gain: float, saved: int, sign: int) -> None:
     masks, sums, count = schemas
     at = place_of(masks, mask)
     if masks[at] == 0:
@@ -54,7 +57,7 @@ def _add(schemas: Any, mask: Any, gain: Any, saved: Any, sign: Any) -> None:
 
 
 @leaf
-def _equalities(held: Any, bit: Any, subscription: Any, found: Any) -> Any:
+def _equalities(held: ClusterArrays, bit: I4, subscription: int, found: I4) -> int:
     """Write a subscription's equalities on attributes with a bit; return how many."""
     heads, pool, _ = held.parts
     start = heads[subscription, 0]
@@ -67,14 +70,22 @@ def _equalities(held: Any, bit: Any, subscription: Any, found: Any) -> Any:
 
 
 @leaf
-def _combinations_of(count: Any) -> Any:
+def _combinations_of(count: int) -> int:
     pairs = count * (count - 1) // 2
     triples = pairs * (count - 2) // 3
     return pairs + triples + triples * (count - 3) // 4
 
 
 @kernel
-def weigh(held: Any, bit: Any, schemas: Any, subscriptions: Any, begin: Any, how: Any, scratch: Any) -> Any:
+def weigh(
+    held: ClusterArrays,
+    bit: I4,
+    schemas: tuple[I8, F8, I8],
+    subscriptions: I4,
+    begin: int,
+    how: tuple[float, int],
+    scratch: I4,
+) -> int:
     """Add subscriptions from `begin` on to their schemas' sums; return where it stopped.
 
     Parameters
@@ -123,7 +134,7 @@ def weigh(held: Any, bit: Any, schemas: Any, subscriptions: Any, begin: Any, how
 
 
 @kernel
-def spread(schemas: Any, wider: Any) -> None:
+def spread(schemas: tuple[I8, F8, I8], wider: tuple[I8, F8, I8]) -> None:
     """Rehash all schemas into a larger, empty table."""
     masks, sums, count = schemas
     for old in range(masks.shape[0]):
@@ -136,7 +147,7 @@ def spread(schemas: Any, wider: Any) -> None:
 
 
 @kernel
-def movers_to(held: Any, table: Any, subscriptions: Any, weight: Any, found: Any) -> Any:
+def movers_to(held: ClusterArrays, table: int, subscriptions: I4, weight: float, found: I4) -> int:
     """Write those of the subscriptions that are better off in a table; return how many."""
     count = 0
     for at in range(subscriptions.shape[0]):
@@ -152,7 +163,7 @@ def movers_to(held: Any, table: Any, subscriptions: Any, weight: Any, found: Any
 
 
 @kernel
-def better_off(held: Any, subscriptions: Any, weight: Any, found: Any) -> Any:
+def better_off(held: ClusterArrays, subscriptions: I4, weight: float, found: I4) -> int:
     """Write the subscriptions that have a cheaper access available; return how many."""
     count = 0
     for at in range(subscriptions.shape[0]):
@@ -172,7 +183,7 @@ def better_off(held: Any, subscriptions: Any, weight: Any, found: Any) -> Any:
 
 
 @kernel
-def margins(held: Any, rows: Any, found: Any) -> None:
+def margins(held: ClusterArrays, rows: I4, found: F8) -> None:
     """Write BM of clusters: nu times subscriptions (section 4)."""
     for at in range(rows.shape[0]):
         access = held.clusters[rows[at], ACCESS]

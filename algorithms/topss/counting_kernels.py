@@ -7,12 +7,14 @@ returns the number of events processed, stopping early if `found` could overflow
 are in `reference`.
 """
 
-from __future__ import annotations
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
 
-from typing import Any
+from __future__ import annotations
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.text import trailing_zeros
 
@@ -20,7 +22,7 @@ WORD_BITS = 64
 
 
 @leaf
-def _report(sizes: Any, hits: Any, count: Any, found: Any, total: Any) -> Any:
+def _report(sizes: U1, hits: U1, count: int, found: I4, total: int) -> int:
     """Write the subscriptions all of whose predicates are satisfied; return where they end."""
     for subscription in range(count):
         found[total] = subscription
@@ -29,15 +31,15 @@ def _report(sizes: Any, hits: Any, count: Any, found: Any, total: Any) -> Any:
 
 
 @leaf
-def _clear(hits: Any, count: Any) -> None:
+def _clear(hits: U1, count: int) -> None:
     for subscription in range(count):
         hits[subscription] = 0
 
 
 @kernel
 def count_bytes(
-    bits: Any, matrix: Any, work: Any, count: Any, found: Any, begin: Any, stops: Any, counters: Any
-) -> Any:
+    bits: U1, matrix: U1, work: tuple[U1, U1], count: int, found: I4, begin: int, stops: I8, counters: I8
+) -> int:
     """Count over a byte matrix, uint8[predicates, room]: 1 where they belong together.
 
     Parameters
@@ -72,8 +74,8 @@ def count_bytes(
 
 @kernel
 def count_bits(
-    bits: Any, matrix: Any, work: Any, count: Any, found: Any, begin: Any, stops: Any, counters: Any
-) -> Any:
+    bits: U1, matrix: U8, work: tuple[U1, U1], count: int, found: I4, begin: int, stops: I8, counters: I8
+) -> int:
     """Count over a bit matrix, uint64[predicates, room / 64]; see `count_bytes`.
 
     64 associations are looked at at once, and passed over where there is none.
@@ -100,8 +102,15 @@ def count_bits(
 
 @kernel
 def count_lists(
-    bits: Any, lists: Any, work: Any, count: Any, found: Any, begin: Any, stops: Any, counters: Any
-) -> Any:
+    bits: U1,
+    lists: tuple[I8, I4],
+    work: tuple[U1, U1],
+    count: int,
+    found: I4,
+    begin: int,
+    stops: I8,
+    counters: I8,
+) -> int:
     """Count over lists, ``(int64[predicates, 3] slots, int32[...] ids)`` (`arena`); see `count_bytes`."""
     sizes, hits = work
     slots, ids = lists
@@ -122,7 +131,7 @@ def count_lists(
 
 
 @kernel
-def set_bytes(matrix: Any, numbers: Any, stops: Any, columns: Any) -> None:
+def set_bytes(matrix: U1, numbers: I4, stops: I8, columns: I8) -> None:
     """Associate each of the subscriptions int64[n] with its predicates numbers[stops[i]:stops[i + 1]]."""
     for one in range(columns.shape[0]):
         for at in range(stops[one], stops[one + 1]):
@@ -130,7 +139,7 @@ def set_bytes(matrix: Any, numbers: Any, stops: Any, columns: Any) -> None:
 
 
 @kernel
-def set_bits(matrix: Any, numbers: Any, stops: Any, columns: Any) -> None:
+def set_bits(matrix: U8, numbers: I4, stops: I8, columns: I8) -> None:
     """As `set_bytes`, in a bit matrix."""
     for one in range(columns.shape[0]):
         column = columns[one]
@@ -141,8 +150,8 @@ def set_bits(matrix: Any, numbers: Any, stops: Any, columns: Any) -> None:
 
 @kernel
 def append_all(
-    arena: Any, numbers: Any, stops: Any, columns: Any, begin: Any, step: Any, counters: Any
-) -> Any:
+    arena: tuple[I8, I4, I8], numbers: I4, stops: I8, columns: I8, begin: int, step: int, counters: I8
+) -> int:
     """Append subscriptions to the lists of their predicates; a full list moves to the arena's end.
 
     Parameters
@@ -184,7 +193,7 @@ def append_all(
 
 
 @kernel
-def remove_from(arena: Any, numbers: Any, column: Any) -> None:
+def remove_from(arena: tuple[I8, I4, I8], numbers: I4, column: int) -> None:
     """Take a subscription out of the lists of its predicates int32[p]; the last id takes its place."""
     slots, ids, _ = arena
     for at in range(numbers.shape[0]):
@@ -197,7 +206,7 @@ def remove_from(arena: Any, numbers: Any, column: Any) -> None:
 
 
 @kernel
-def repack(arena: Any, packed: Any) -> Any:
+def repack(arena: tuple[I8, I4, I8], packed: I4) -> int:
     """Copy the lists of an arena, with their rooms, without gaps into int32[...]; return where they end."""
     slots, ids, _ = arena
     top = 0

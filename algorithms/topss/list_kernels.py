@@ -6,11 +6,14 @@ The constants, ascending along a list, are in `predicate_book.PredicateColumns`.
 also `reference`.
 """
 
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
+
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.algorithms.topss.predicate_book import PredicateColumns
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY, drop_reference, set_bit, take_number
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COMPARISONS = 6
@@ -19,15 +22,15 @@ LT, LE, EQ, NE, GE, GT = range(COMPARISONS)
 
 @kernel
 def add_all(
-    lists: Any,
-    book: Any,
-    attribute: Any,
-    comparison: Any,
-    constant: Any,
-    numbers: Any,
-    begin: Any,
-    counters: Any,
-) -> Any:
+    lists: tuple[I4, I4],
+    book: PredicateColumns,
+    attribute: I4,
+    comparison: I1,
+    constant: F8,
+    numbers: I4,
+    begin: int,
+    counters: I8,
+) -> int:
     """Add the predicates [begin, p), each by a search of its list; `following` has the book's room.
 
     Parameters
@@ -68,7 +71,7 @@ def add_all(
 
 
 @kernel
-def remove_all(lists: Any, book: Any, numbers: Any, counters: Any) -> None:
+def remove_all(lists: tuple[I4, I4], book: PredicateColumns, numbers: I4, counters: I8) -> None:
     """Drop a reference to each of the predicates int32[p]; the last takes it out of its list."""
     heads, following = lists
     for at in range(numbers.shape[0]):
@@ -87,7 +90,7 @@ def remove_all(lists: Any, book: Any, numbers: Any, counters: Any) -> None:
 
 
 @leaf
-def _holds(comparison: Any, value: Any, constant: Any) -> Any:
+def _holds(comparison: int, value: float, constant: float) -> bool:
     if comparison == LT:
         return value < constant
     if comparison == LE:
@@ -102,7 +105,7 @@ def _holds(comparison: Any, value: Any, constant: Any) -> Any:
 
 
 @kernel
-def evaluate(lists: Any, constants: Any, values: Any, bits: Any, counters: Any) -> None:
+def evaluate(lists: tuple[I4, I4], constants: F8, values: F8, bits: U1, counters: I8) -> None:
     """Set the bits of the predicates that events satisfy; see `predicate_book.Predicates.evaluate`."""
     heads, following = lists
     for row in range(values.shape[0]):

@@ -6,12 +6,15 @@ predicate id for slice s and constant c, or `EMPTY`. `book` is a `predicate_book
 implementations are in `reference`.
 """
 
-from __future__ import annotations
+# NumPy types array elements as Any.
+# mypy: no-warn-return-any
 
-from typing import Any
+from __future__ import annotations
 
 import numpy as np
 
+from pubsub_cluster.algorithms.topss.predicate_book import PredicateColumns
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 EMPTY = -1
@@ -20,7 +23,7 @@ SLICES = (0, 4, 2, 3, 5, 1)
 
 
 @leaf
-def take_number(book: Any, attribute: Any, comparison: Any, constant: Any) -> Any:
+def take_number(book: PredicateColumns, attribute: int, comparison: int, constant: float) -> np.int32:
     """Return a number for a new predicate, a free one before a new one; `EMPTY`: the book is full."""
     state, free, references, attributes, comparisons, constants = book
     if state[1] > 0:
@@ -37,7 +40,7 @@ def take_number(book: Any, attribute: Any, comparison: Any, constant: Any) -> An
 
 
 @leaf
-def drop_reference(book: Any, number: Any) -> Any:
+def drop_reference(book: PredicateColumns, number: int) -> bool:
     """Drop a reference to a predicate; return whether it was the last and the number is free."""
     state, free, references = book[0], book[1], book[2]
     references[number] -= 1
@@ -49,21 +52,27 @@ def drop_reference(book: Any, number: Any) -> Any:
 
 
 @leaf
-def set_bit(bits: Any, row: Any, number: Any) -> None:
+def set_bit(bits: U1, row: int, number: int) -> None:
     """Say that a predicate is satisfied."""
     bits[row, number >> 3] |= 1 << (number & 7)
 
 
 @leaf
-def _cell(directory: Any, attribute: Any, comparison: Any, constant: Any) -> Any:
+def _cell(directory: I8, attribute: int, comparison: int, constant: float) -> int:
     first, low, width = directory[attribute, 0], directory[attribute, 1], directory[attribute, 2]
     return first + SLICES[comparison] * width + np.int64(constant) - low
 
 
 @kernel
 def add_all(
-    table: Any, book: Any, attribute: Any, comparison: Any, constant: Any, numbers: Any, begin: Any
-) -> Any:
+    table: tuple[I8, I4],
+    book: PredicateColumns,
+    attribute: I4,
+    comparison: I1,
+    constant: F8,
+    numbers: I4,
+    begin: int,
+) -> int:
     """Add the predicates [begin, p), whose tables have room for them.
 
     Parameters
@@ -94,7 +103,7 @@ def add_all(
 
 
 @kernel
-def remove_all(table: Any, book: Any, numbers: Any) -> None:
+def remove_all(table: tuple[I8, I4], book: PredicateColumns, numbers: I4) -> None:
     """Drop a reference to each of the predicates int32[p]."""
     directory, cells = table
     for at in range(numbers.shape[0]):
@@ -104,14 +113,14 @@ def remove_all(table: Any, book: Any, numbers: Any) -> None:
 
 
 @leaf
-def _traverse(cells: Any, begin: Any, stop: Any, bits: Any, row: Any) -> None:
+def _traverse(cells: I4, begin: int, stop: int, bits: U1, row: int) -> None:
     for at in range(begin, stop):
         if cells[at] != EMPTY:
             set_bit(bits, row, cells[at])
 
 
 @kernel
-def evaluate(table: Any, values: Any, bits: Any, counters: Any) -> None:
+def evaluate(table: tuple[I8, I4], values: F8, bits: U1, counters: I8) -> None:
     """Set the bits of the predicates that events satisfy; see `predicate_book.Predicates.evaluate`."""
     directory, cells = table
     for row in range(values.shape[0]):

@@ -57,7 +57,8 @@ def uniform(word: U8) -> F8:
 def below(word: U8, bound: int | npt.NDArray[np.int64]) -> npt.NDArray[np.int32]:
     """Return integers in [0, bound); `bound` below 2**31, one or an array that broadcasts."""
     high = word >> np.uint64(32)
-    return ((high * np.asarray(bound, np.uint64)) >> np.uint64(32)).astype(np.int32)
+    drawn: npt.NDArray[np.int32] = ((high * np.asarray(bound, np.uint64)) >> np.uint64(32)).astype(np.int32)
+    return drawn
 
 
 def distinct(word: U8, count: int) -> npt.NDArray[np.int32]:
@@ -68,4 +69,5 @@ def distinct(word: U8, count: int) -> npt.NDArray[np.int32]:
     key = (word & ~mask) | np.arange(columns, dtype=np.uint64)
     if count < columns:
         key = np.partition(key, count - 1, axis=1)[:, :count]
-    return (np.sort(key, axis=1) & mask).astype(np.int32)
+    drawn: npt.NDArray[np.int32] = (np.sort(key, axis=1) & mask).astype(np.int32)
+    return drawn

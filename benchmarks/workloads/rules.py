@@ -135,9 +135,9 @@ def interval_rules(domains: tuple[Domain, ...], attribute: I4, lo: I4, hi: I4, s
     # Distinct (attribute, lo, hi) through one sortable number: 13 bits, 25 bits, 25 bits.
     assert len(domains) <= 1 << 13 and int(lo.min(initial=0)) >= 0 and int(hi.max(initial=0)) <= TOP
     key = (attribute.astype(np.int64) << 50) | (lo.astype(np.int64) << 25) | hi.astype(np.int64)
-    distinct, number = np.unique(key, return_inverse=True)
+    distinct, inverse = np.unique(key, return_inverse=True)
     predicate_count = len(distinct)
-    number = sorted_within(number.astype(np.int32), start)
+    number = sorted_within(inverse.astype(np.int32), start)
     return Rules(
         domains,
         (distinct >> 50).astype(np.int32),

@@ -31,7 +31,7 @@ def test_a_matcher_over_the_socket(cluster: Cluster) -> None:
         assert client.status()["engine"] == "s-tree"
         for number in range(50):
             client.subscribe(f"x BETWEEN {number} AND {number + 10}", id=f"{number:02d}")
-        with pytest.raises(ExpressionError, match="engine s-tree cannot hold"):
+        with pytest.raises(ExpressionError, match="engine s-tree does not support"):
             client.subscribe("EXISTS y", id="other")
         found = client.publish([{"x": 20.5}, {"x": 1000}, {"y": 1}], ids=True)
         assert [found.ids_of(event) for event in range(3)] == [[f"{n:02d}" for n in range(11, 21)], [], []]

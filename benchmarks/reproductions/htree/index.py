@@ -218,11 +218,11 @@ def _tradeoff() -> Verdict:
 
 def copies_of(ranges: Ranges, plan: Plan) -> list[int]:
     """Return how many buckets each row would stand in; nothing is stored."""
-    index, levels = tuple(index_of(plan)), len(plan.axes)
+    index, levels = index_of(plan)[:], len(plan.axes)
     work = np.zeros(levels, np.int64), np.zeros(levels, np.int64)
     bucket = np.empty(1, np.int64)
     return [
-        int(h_tree_kernels.first_buckets(tuple(ranges.taken(np.array([row]))), index, work, bucket))
+        int(h_tree_kernels.first_buckets(ranges.taken(np.array([row]))[:], index, work, bucket))
         for row in range(ranges.rows)
     ]
 

@@ -217,7 +217,7 @@ def _bucket_sizes(core: HTreeCore, gone: Any) -> float:
     bucket = np.empty(len(rows), np.int64)
     levels = len(core.plan.axes)
     work = np.zeros(levels, np.int64), np.zeros(levels, np.int64)
-    h_tree_kernels.first_buckets(tuple(core.store.columns.taken(rows)), tuple(core.index), work, bucket)
+    h_tree_kernels.first_buckets(core.store.columns.taken(rows)[:], core.index[:], work, bucket)
     return float(core.lists.heads[bucket, 1].mean())
 
 
