@@ -103,12 +103,14 @@ docs: $(VENV)/.installed-dev
 	$(BIN)/python -m pubsub_cluster.shm.columns
 	$(BIN)/python -m pubsub_cluster.cli.reference
 	$(BIN)/python -m pubsub_cluster.cli.configuration
+	$(BIN)/python -m pubsub_cluster.cli.python_reference
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures
 
 docs-check: $(VENV)/.installed-dev
 	$(BIN)/python -m pubsub_cluster.shm.columns --check
 	$(BIN)/python -m pubsub_cluster.cli.reference --check
 	$(BIN)/python -m pubsub_cluster.cli.configuration --check
+	$(BIN)/python -m pubsub_cluster.cli.python_reference --check
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures --check
 
 # The same tests three ways: as plain Python under coverage, compiled, and compiled with bounds checks.

@@ -1,4 +1,4 @@
-"""What becomes of the papers' claims, for the documents."""
+"""Tables of the papers' matchers, claims and verdicts, for ``docs/papers/``."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import Claim
 from pubsub_cluster.benchmarks.reproductions.riabov.claims import CLAIMS as RIABOV
 from pubsub_cluster.benchmarks.reproductions.rr4089.claims import CLAIMS as RR4089
 from pubsub_cluster.benchmarks.reproductions.topss.claims import CLAIMS as TOPSS
+from pubsub_cluster.benchmarks.tables import markdown_table, provenance
 
 PAPERS: dict[str, Mapping[str, Claim]] = {
     "RR-4089": RR4089,
@@ -25,52 +26,45 @@ PAPERS: dict[str, Mapping[str, Claim]] = {
 VERDICTS = ("holds", "fails", "not decided")
 
 
+def _page_name(paper: str) -> str:
+    return paper.lower().replace("-", "")
+
+
 def claims_of(paper: str) -> str:
-    """Return one line per claim of a paper."""
-    verdicts = {row["claim"]: row for row in read("claims")}
-    lines = [
-        "| claim | where | the paper says | holds when | verdict | ours | why |",
-        "|---|---|---|---|---|---|---|",
+    """Return a table of one paper's claims."""
+    results = {row["claim"]: (row["verdict"], row["ours"], row["why"]) for row in read("claims")}
+    undecided = ("not decided", "", "no experiment has decided it")
+    rows = [
+        (name, claim.where, claim.says, claim.holds_when, *results.get(name, undecided))
+        for name, claim in sorted(PAPERS[paper].items())
     ]
-    for name, claim in sorted(PAPERS[paper].items()):
-        row = verdicts.get(
-            name, {"verdict": "not decided", "ours": "", "why": "no experiment has decided it"}
-        )
-        cells = (name, claim.where, claim.says, claim.holds_when, row["verdict"], row["ours"], row["why"])
-        lines.append("| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |")
-    return "\n".join(lines)
+    return markdown_table(("claim", "where", "the paper says", "holds when", "verdict", "ours", "why"), rows)
 
 
 def summary() -> str:
-    """Return how many claims of each paper hold, and where that was measured."""
-    rows = read("claims")
-    verdicts = {row["claim"]: row["verdict"] for row in rows}
-    lines = ["| paper | claims | hold | fail | not decided |", "|---|---|---|---|---|"]
-    total: Counter[str] = Counter()
-    for paper, claims in PAPERS.items():
-        count = Counter(verdicts.get(name, "not decided") for name in claims)
-        total += count
-        lines.append(f"| {paper} | {len(claims)} | " + " | ".join(str(count[one]) for one in VERDICTS) + " |")
-    lines.append(f"| all | {total.total()} | " + " | ".join(str(total[one]) for one in VERDICTS) + " |")
-    small = sum(row["scale"] == "small" for row in rows)
-    commits = ", ".join(sorted({row["commit"] for row in rows}))
-    machines = ", ".join(sorted({f"{row['cpu']}, {row['cores']} cores" for row in rows}))
-    command = "python -m pubsub_cluster.benchmarks.papers --scale paper --keep"
-    lines += [
-        "",
-        f"{len(rows)} verdicts, of which {small} at the scale `small`, commit {commits}, on {machines}. "
-        f"Source: `benchmarks/results/claims.csv`, made by `{command}`.",
+    """Return each paper's count of verdicts, and where they were measured."""
+    lines = read("claims")
+    verdicts = {line["claim"]: line["verdict"] for line in lines}
+    counts = {
+        f"[{paper}]({_page_name(paper)}.md)": Counter(verdicts.get(name, "not decided") for name in claims)
+        for paper, claims in PAPERS.items()
+    }
+    counts["all"] = sum(counts.values(), Counter[str]())
+    rows = [
+        (name, str(count.total()), *(str(count[one]) for one in VERDICTS)) for name, count in counts.items()
     ]
-    return "\n".join(lines)
+    table = markdown_table(("paper", "claims", "hold", "fail", "not decided"), rows)
+    source = provenance(lines, "claims", ["python -m pubsub_cluster.benchmarks.papers --scale paper --keep"])
+    small = sum(line["scale"] == "small" for line in lines)
+    return f"{table}\n\n{source}" + (f" {small} verdicts used `--scale small`." if small else "")
 
 
 def matchers() -> str:
-    """Return one line per matcher."""
-    lines = ["| name | paper | what it does |", "|---|---|---|"]
-    lines += [f"| `{name}` | {one.paper} | {one.about} |" for name, one in MATCHERS.items()]
-    return "\n".join(lines)
+    """Return a table of the matchers."""
+    rows = [(f"`{name}`", matcher.paper, matcher.about) for name, matcher in MATCHERS.items()]
+    return markdown_table(("name", "paper", "method"), rows)
 
 
 BLOCKS: dict[str, Callable[[], str]] = {"papers": summary, "matchers": matchers} | {
-    f"claims-{paper.lower().replace('-', '')}": partial(claims_of, paper) for paper in PAPERS
+    f"claims-{_page_name(paper)}": partial(claims_of, paper) for paper in PAPERS
 }

@@ -1,11 +1,10 @@
-"""Run the papers' experiments and keep what becomes of their claims.
+"""Run the papers' experiments and record their verdicts.
 
     python -m pubsub_cluster.benchmarks.papers [FIGURE...] [--scale paper] [--out FOLDER] [--keep]
 
-Each experiment runs in a process of its own, so that none meets the memory of another. With ``--keep`` its
-CSV goes to ``benchmarks/results/papers/`` and its verdicts, with the machine and the commit, to
-``benchmarks/results/claims.csv``, in place of earlier ones on the same claims. `docs/papers/README.md` is
-made of that.
+Each experiment runs in its own process, to isolate its memory. ``--keep`` copies its CSV to
+``benchmarks/results/papers/`` and updates its verdicts in ``benchmarks/results/claims.csv``, from which
+``docs/papers/`` is generated.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ def keep(lines: Sequence[dict[str, str]]) -> None:
 
 
 def main() -> int:
-    """Run the experiments that are named, all where none is."""
+    """Run the named experiments, or all of them."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("figures", nargs="*", metavar="FIGURE")
     parser.add_argument("--scale", choices=SCALES, default="small")

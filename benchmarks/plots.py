@@ -95,7 +95,7 @@ def main() -> int:
     for rival in TIME_OF:
         at, ratio = points("W0", f"time of {rival} / kernel")
         times.append((rival, at, [value * by_size[size] for size, value in zip(at, ratio, strict=True)]))
-    _save("w0-time", "W0: time per event", "us per event", times, log=True)
+    _save("w0-time", "W0: time per event", "us per event", [line for line in times if line[1]], log=True)
     index = [("index", *points("W0", "index"))]
     _save("w0-memory", "W0: memory of the index", "bytes per subscription", index, log=False)
     floor = [("kernel / floor", *points("W0", "multiple of the floor"))]

@@ -27,9 +27,9 @@ Results go to standard output, everything else to standard error. Every command 
 
 | Exit code | Meaning |
 |---|---|
-| 0 | done |
-| 1 | an error, told as condition, value seen, value allowed and remedy; or a part of the input was refused |
-| 2 | the command line does not parse |
+| 0 | success |
+| 1 | an [error](errors.md), or part of the input was refused |
+| 2 | invalid command line |
 | 130 | stopped by Ctrl-C |
 """
 
@@ -100,9 +100,9 @@ def write_or_check(page: Path, text: str, module: str, arguments: list[str]) -> 
     ----------
     page : Path
     text : str
-        What it should say.
+        The expected contents.
     module : str
-        Writes it.
+        The generator, named in the message about a stale page.
     arguments : list of str
     """
     if "--check" not in arguments:

@@ -11,18 +11,17 @@ from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES, Column
 
 PAGE_PATH = Path(__file__).resolve().parents[1] / "docs" / "internals" / "shared-memory.md"
 
-_HEAD = """# Shared-memory formats
+_HEAD = """# Shared memory
 
 Generated from `shm/segments/columns.py` by `python -m pubsub_cluster.shm.columns`; do not edit.
 
-Segments are named `pubsub-<cluster>-<pid>-<start>-<kind>-<generation>`. Each starts with a 64-byte header
-(`shm/segments/header.py`): magic, layout version (a checksum of the column definitions), byte order,
-generation, the owner's pid and start time, kind and payload size. The lengths listed for its kind follow as
-int64 values, and determine all column offsets (`shm/segments/column_plan.py`). Data is in native byte order.
+A segment is named `pubsub-<cluster>-<pid>-<start>-<kind>-<generation>`. Its 64-byte header
+(`shm/segments/header.py`) has a magic number, the format version (a checksum of the tables below), byte
+order, generation, the owner's pid and start time, kind and payload size. The lengths listed below follow, as
+int64, and determine all offsets (`shm/segments/column_plan.py`). Values are in native byte order.
 
-Neither CPython nor Numba has a portable release store, so messages provide the synchronisation: a reader
-accesses only data that a message has announced. *Ordered by* names the mechanism for each column. Values
-that change in place are aligned 8-byte words with a single writer, and other processes treat them as hints.
+*Ordered by* names the message after which a column may be read; see the
+[memory contract](architecture.md#memory-contract). Words that change in place are 8 aligned bytes.
 """
 
 
@@ -36,7 +35,7 @@ def render() -> str:
         parts.append(
             f"\n## {family}\n\n{frame.doc} Lengths: {symbols}; "
             f"{cells}columns aligned to {frame.align_bytes} bytes.\n\n"
-            "| column | dtype | length | unit | writer | readers | ordered by | |\n"
+            "| column | dtype | length | unit | writer | readers | ordered by | meaning |\n"
             "|---|---|---|---|---|---|---|---|\n"
         )
         parts.extend(_line(column) for column in columns)

@@ -58,6 +58,7 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ[RUN_VARIABLE] = uuid.uuid4().hex
     connect = Cluster.client  # where a test says nothing else it is patient: the machine may be slow, or busy
 
+    @functools.wraps(connect)
     def patient(self: Cluster, **options: Any) -> Any:
         return connect(self, **{"timeout_s": CLIENT_TIMEOUT_S, **options})
 

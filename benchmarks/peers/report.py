@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 
 from pubsub_cluster.benchmarks.peers.comparison import ORJSON, SEED, Samples
 from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, QUAMINA, RULER, SYSTEMS
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.record import Figure, range_of, rounded
+from pubsub_cluster.benchmarks.tables import markdown_table
 
 CSV = "peers"
 UNITS = {
@@ -76,7 +77,7 @@ def headline(lines: list[Line]) -> str:
         for system in (RULER, QUAMINA)
         if size == WORKLOADS[workload].rules and (note := _note(run, system, size))
     ]
-    table = _table([*heads, "cluster, batched, µs/event", "quamina, µs/event"], rows)
+    table = markdown_table([*heads, "cluster, batched, µs/event", "quamina, µs/event"], rows)
     return f"{table}\n\n{' '.join(['Medians of CPU time; the better of each pair is bold.', *notes])}"
 
 
@@ -92,8 +93,8 @@ def details(lines: list[Line]) -> str:
         ratios = [_cell(run.get(f"{top} / {bottom}, {quantity}")) for top, bottom, quantity in RATIOS]
         ratio_rows.append([workload, f"{size:,}", *ratios])
     ratio_heads = [f"{title}, {top} / {bottom}" for (top, bottom, _), title in RATIOS.items()]
-    table = _table(["workload", "rules", "system", *COLUMNS.values(), "note"], rows)
-    return f"{table}\n\n{_table(['workload', 'rules', *ratio_heads], ratio_rows)}"
+    table = markdown_table(["workload", "rules", "system", *COLUMNS.values(), "note"], rows)
+    return f"{table}\n\n{markdown_table(['workload', 'rules', *ratio_heads], ratio_rows)}"
 
 
 def _runs(lines: list[Line]) -> list[tuple[str, int, Run]]:
@@ -130,7 +131,3 @@ def _note(run: Run, system: str, size: int) -> str:
     if fallbacks := run.get(f"{system}, fallback events"):
         return f"{_cell(fallbacks)} events on the Python fallback"
     return "" if loaded in ("-", rounded(size)) else f"ran the {loaded} rules it can express"
-
-
-def _table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in (heads, ["---"] * len(heads), *rows))

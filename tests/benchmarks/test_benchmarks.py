@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import hashlib
 import json
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,7 +12,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.benchmarks import builds, checksums, drift, figures, retained, rivals
+from pubsub_cluster.benchmarks import builds, checksums, drift, retained, rivals
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
@@ -224,15 +223,5 @@ def test_targets_belong_to_runs_of_the_suite() -> None:
     assert {key[:2] for key in TARGETS} <= runs
 
 
-def test_targets_are_judged() -> None:
-    assert figures.is_met("0.3", "<= 0.3") and not figures.is_met("9000", ">= 10,000")
-    assert figures.is_met("27", "20 to 50") is None
-
-
 def test_missing_values_are_below_every_constant() -> None:
     assert MISSING < 0
-
-
-@pytest.mark.parametrize("page", figures.PAGES, ids=lambda page: page.name)
-def test_pages_quote_the_kept_figures(page: Path) -> None:
-    assert figures.rendered(page.read_text()) == page.read_text()

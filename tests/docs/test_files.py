@@ -1,35 +1,95 @@
-"""Documents name files that exist and link to pages that exist."""
+"""The manual's links, paths, names, commands and quoted messages exist."""
 
 from __future__ import annotations
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
 
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.cli.reference import walk
+
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
-PACKAGES = "language|shm|workers|tuner|coordinator|client|sigma_rules|logs|pipeline|cli|pubsub_cluster"
-FOLDERS = f"{PACKAGES}|algorithms|tests|docs|benchmarks|examples"
+MANUAL = sorted((ROOT / "docs").rglob("*.md"))
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *MANUAL]
+PACKAGES = [file.parent.name for file in ROOT.glob("*/__init__.py") if file.parent.name != "tests"]
+FOLDERS = "|".join([*PACKAGES, "tests", "docs", "examples", r"\.ci"])
+
+each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_every_file_that_a_page_names_exists(page: Path) -> None:
-    text = page.read_text()
-    named = re.findall(rf"`((?:{FOLDERS}|\.ci)/[\w./-]*)`", text)
-    missing = [name for name in named if not (ROOT / name).exists()]
-    links = [link.split("#")[0] for link in re.findall(r"\]\(([^)\s]+)\)", text) if "://" not in link]
-    missing += [link for link in links if link and not (page.parent / link).exists()]
-    assert not missing
+@cache
+def source() -> str:
+    return "\n".join(file.read_text() for name in PACKAGES for file in (ROOT / name).rglob("*.py"))
 
 
-def test_decisions_are_numbered_listed_and_have_their_four_parts() -> None:
-    pages = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
-    assert len({int(page.name[:4]) for page in pages}) == len(pages)
-    index = (ROOT / "docs" / "adr" / "README.md").read_text()
-    for page in pages:
-        text = page.read_text()
-        assert f"]({page.name})" in index
-        assert text.startswith(f"# {page.name[:4]} ")
-        parts = re.findall(r"^(Status|## \w+)", text, re.MULTILINE)
-        assert parts == ["Status", "## Context", "## Decision", "## Consequences"], page.name
+@cache
+def source_words() -> set[str]:
+    return set(re.findall(r"\w+", source()))
+
+
+def prose(page: Path) -> str:
+    return re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)
+
+
+def links(page: Path) -> list[tuple[Path, str]]:
+    found = [link.partition("#") for link in re.findall(r"\]\(([^)\s]+)\)", prose(page)) if "://" not in link]
+    return [((page.parent / (path or page.name)).resolve(), anchor) for path, _, anchor in found]
+
+
+def anchors(page: Path) -> set[str]:
+    titles = re.findall(r"^#+ (.*)", prose(page), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+@each_page
+def test_paths_and_links_resolve(page: Path) -> None:
+    named = re.findall(rf"`((?:{FOLDERS})/[\w./-]*)`", page.read_text())
+    assert [name for name in named if not (ROOT / name).exists()] == []
+    assert [path for path, _ in links(page) if not path.exists()] == []
+    assert [anchor for path, anchor in links(page) if anchor and anchor not in anchors(path)] == []
+
+
+@each_page
+def test_names_are_defined_where_the_page_says(page: Path) -> None:
+    for name, path in re.findall(rf"`([\w.]+)` in\s`((?:{FOLDERS})/[\w/]+\.py)`", prose(page)):
+        for part in name.split("."):
+            assert re.search(rf"(class |def |\n){part}\b", (ROOT / path).read_text()), (name, path)
+    if page.parent.name == "internals":
+        names = re.findall(r"`([A-Z][\w.]+)`", prose(page))
+        assert [name for name in names if not set(name.split(".")) <= source_words()] == []
+
+
+@each_page
+def test_table_rows_have_as_many_cells_as_their_header(page: Path) -> None:
+    for table in re.findall(r"(?:^\|.*\n)+", prose(page), re.MULTILINE):
+        assert len({len(re.findall(r"(?<!\\)\|", row)) for row in table.splitlines()}) == 1, table
+
+
+def test_commands_have_the_options_shown() -> None:
+    commands = dict(walk(cli))
+    text = "\n".join(page.read_text() for page in PAGES)
+    for line in re.findall(r"(?:^|`|[$|] )pubsub-cluster ([a-z][^`|#\n]*)", text, re.MULTILINE):
+        words = tuple(line.split())
+        command = commands.get(words[:3]) or commands.get(words[:2]) or commands[words[:1]]
+        known = {name for option in command.params for name in (*option.opts, *option.secondary_opts)}
+        assert set(re.findall(r" (--[\w-]+)", line)) <= known | {"--help"}, line
+
+
+def test_every_page_is_linked() -> None:
+    linked = {path for page in PAGES for path, _ in links(page) if path != page.resolve()}
+    assert [page for page in MANUAL if page.resolve() not in linked] == []
+
+
+def test_pages_named_in_the_source_exist() -> None:
+    assert {
+        name for name in re.findall(r"\bdocs/[\w/-]+\.md", source()) if not (ROOT / name).exists()
+    } == set()
+
+
+def test_troubleshooting_quotes_real_messages() -> None:
+    quoted = re.findall(r"^\| `([^`]+)`", prose(ROOT / "docs/operations/troubleshoot.md"), re.MULTILINE)
+    assert quoted
+    assert [message for message in quoted if message not in source()] == []

@@ -83,10 +83,11 @@ def test_fields_of_an_invitation_are_those_of_the_code() -> None:
 
 
 def test_error_codes_are_those_of_the_code() -> None:
-    rows = table(section("## Errors"))
+    rows = table((Path(__file__).parents[2] / "docs" / "reference" / "errors.md").read_text())
     listed = {row[0].strip("`"): row[1] for row in rows}
     known = all_errors()
     assert set(listed) == set(known)
+    assert [row[2].strip("`") for row in rows] == [known[code].__name__ for code in listed]
     assert {code: fault == "caller" for code, fault in listed.items()} == {
         code: kind.caller_fault for code, kind in known.items()
     }
@@ -112,9 +113,9 @@ def test_formats_and_answers_are_those_of_the_code() -> None:
         (paths.SOCKET_PATH_SIZE_BYTES_MAX, "## Transport"),
         (together.REQUESTS_MAX, "## Messages"),
         (DEFAULT_LIMITS.name_size_bytes_max, "### publish"),
-        (reply_cache.REPLIES_MAX, "## Sending again"),
-        (reply_cache.REPLIES_SIZE_BYTES_MAX >> 20, "## Sending again"),
-        (reply_cache.REPLY_KEPT_SIZE_BYTES_MAX >> 20, "## Sending again"),
+        (reply_cache.REPLIES_MAX, "## Retries"),
+        (reply_cache.REPLIES_SIZE_BYTES_MAX >> 20, "## Retries"),
+        (reply_cache.REPLY_KEPT_SIZE_BYTES_MAX >> 20, "## Retries"),
     ],
 )
 def test_numbers_are_those_of_the_code(number: int, where: str) -> None:

@@ -1,32 +1,55 @@
-"""The README's Python code runs and prints what its comments say."""
+"""The examples of the README, the tutorial and the guides print what the pages say."""
 
 from __future__ import annotations
 
-import contextlib
-import io
+import doctest
+import os
 import re
+import shlex
+import subprocess
+import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-README = Path(__file__).parents[2] / "README.md"
+ROOT = Path(__file__).parents[2]
 
 
-BLOCKS = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
+def blocks(page: str, language: str) -> str:
+    return "".join(re.findall(rf"```{language}\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("code", BLOCKS, ids=lambda code: next(line for line in code.splitlines() if line))
-def test_the_code_prints_what_it_says(code: str) -> None:
-    expected = re.findall(r"# (.*)$", code, re.MULTILINE)
-    output = io.StringIO()
-    with contextlib.redirect_stdout(output):
-        exec(compile(code, str(README), "exec"), {})
-    assert expected
-    assert output.getvalue().splitlines() == expected
-    assert len(code.splitlines()) <= 25
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/publishing.md", "docs/papers/README.md"])
+def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFixture[str]) -> None:
+    code = blocks(page, "python")
+    scope: dict[str, Any] = {}
+    try:
+        exec(compile(code, page, "exec"), scope)
+    finally:
+        if "cluster" in scope:
+            scope["cluster"].stop()
+    assert capsys.readouterr().out.splitlines() == re.findall(r"# (.*)", code) != []
 
 
-def test_there_are_a_client_an_engine_and_columns() -> None:
-    assert ["client" in code for code in BLOCKS] == [True, False, False]
-    assert "np.ma" in BLOCKS[2]
+@pytest.mark.cluster
+def test_the_tutorial(tmp_data_dir: Path) -> None:
+    lines = blocks("docs/tutorial.md", "console").splitlines(keepends=True)
+    commands = "".join(line[2:] for line in lines if line.startswith(("$ ", "> ")))
+    expected = "".join(line for line in lines if not line.startswith(("$ ", "> ")))
+    setup = f"""
+        python() {{ {shlex.quote(sys.executable)} "$@"; }}
+        pubsub-cluster() {{ timeout 240 {shlex.quote(sys.executable)} -m pubsub_cluster.cli "$@"; }}
+        trap '[ $? = 0 ] || pubsub-cluster stop --data data' EXIT
+    """
+    done = subprocess.run(
+        ["bash", "-ec", setup + commands],
+        cwd=tmp_data_dir,
+        env={**os.environ, "PYTHONPATH": str(ROOT), "PUBSUB_CLUSTER_DATA": str(tmp_data_dir / "data")},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert doctest.OutputChecker().check_output(expected, done.stdout, doctest.ELLIPSIS), done.stdout

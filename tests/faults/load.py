@@ -1,7 +1,7 @@
 """Load on a cluster that is being killed: threads that publish, change subscriptions and listen.
 
 None of them knows of the kills. What a thread cannot explain by the promises of `docs/reference/protocol.md`
-(sending again) is a breach; what it is told goes to the model, whose `judge` compares it with the naive
+(Retries) is a breach; what it is told goes to the model, whose `judge` compares it with the naive
 matcher.
 """
 

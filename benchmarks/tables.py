@@ -1,0 +1,85 @@
+"""Render recorded benchmark results as Markdown tables."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from pubsub_cluster.benchmarks.record import read, rounded
+
+Line = dict[str, str]
+NOT_MEASURED = "Not measured yet."
+
+
+def markdown_table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """Return a table, with the bars in its cells escaped."""
+    return "\n".join(
+        "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
+        for cells in (heads, ["---"] * len(heads), *rows)
+    )
+
+
+def provenance(lines: Sequence[Line], csv: str, commands: Sequence[str]) -> str:
+    """Say when, where and how some results were measured."""
+    if not lines:
+        return NOT_MEASURED
+    dates = sorted(line["date"] for line in lines)
+    loads = sorted((f"{float(line['load']):.1f}" for line in lines), key=float)
+    commits = ", ".join(sorted({line["commit"] for line in lines}))
+    machines = " and ".join(sorted({f"{line['cpu']}, {line['cores']} cores" for line in lines}))
+    return (
+        f"Measured {_span(dates)} at commit {commits} on {machines}, load average {_span(loads)}. "
+        f"All figures: [{csv}.csv](/benchmarks/results/{csv}.csv), "
+        f"from {' and '.join(f'`{command}`' for command in commands)}."
+    )
+
+
+def _span(ordered: Sequence[str]) -> str:
+    return " to ".join(dict.fromkeys((ordered[0], ordered[-1])))
+
+
+@dataclass(frozen=True)
+class Table:
+    """Selected figures of one CSV, for each run (workload and size) that has any of them.
+
+    Attributes
+    ----------
+    csv : str
+        File name under ``benchmarks/results/``, without its suffix.
+    commands : sequence of str
+        The commands that write it.
+    labels : mapping
+        The heading, with its unit, for each figure to show.
+    run_per_row : bool
+        Put runs in rows and figures in columns, instead of the reverse.
+    """
+
+    csv: str
+    commands: Sequence[str]
+    labels: Mapping[str, str]
+    run_per_row: bool = False
+
+    def __call__(self) -> str:
+        """Return the table and its provenance; a figure that the CSV lacks is an error."""
+        lines = [line for line in read(self.csv) if line["figure"] in self.labels]
+        if missing := self.labels.keys() - {line["figure"] for line in lines}:
+            raise LookupError(f"{self.csv}.csv lacks the figures {sorted(missing)}")
+        runs: dict[str, dict[str, str]] = {}
+        for line in lines:
+            runs.setdefault(_run_name(line), {})[line["figure"]] = _cell(line)
+        grid = [("", *self.labels.values())]
+        grid += [(run, *(cells.get(figure, "") for figure in self.labels)) for run, cells in runs.items()]
+        if not self.run_per_row:
+            grid = list(zip(*grid, strict=True))
+        return f"{markdown_table(grid[0], grid[1:])}\n\n{provenance(lines, self.csv, self.commands)}"
+
+
+def _run_name(line: Line) -> str:
+    size = line.get("subscriptions")
+    return ", ".join(filter(None, (line.get("workload"), size and f"{int(size):,}"))) or "measured"
+
+
+def _cell(line: Line) -> str:
+    spread = re.sub(r"[\d.]+e\+\d+", lambda number: rounded(float(number[0])), line["spread"])
+    return rounded(float(line["value"])) + (f" ({spread})" if spread else "")

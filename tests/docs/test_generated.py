@@ -1,0 +1,48 @@
+"""The benchmark tables and the Python reference are current and complete."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+import pubsub_cluster
+from pubsub_cluster import client
+from pubsub_cluster.benchmarks import figures, tables
+from pubsub_cluster.cli import python_reference
+
+
+def test_pages_show_the_recorded_figures() -> None:
+    assert [page for page in figures.PAGES if figures.rendered(page) != page.read_text()] == []
+
+
+def test_each_table_appears_once() -> None:
+    shown = [name for page in figures.PAGES for name in figures.BLOCK.findall(page.read_text())]
+    assert sorted(shown) == sorted(figures.BLOCKS)
+
+
+def test_a_table_keeps_ranges_and_cites_only_its_own_commits(monkeypatch: pytest.MonkeyPatch) -> None:
+    run = dict(workload="W0", subscriptions="1000", date="2026-01-01", cpu="X", cores="2", load="1")
+    lines = [
+        dict(run, figure="rate", value="1500", spread="best pass; 1.2e+03 to 1.5e+03", commit="abc"),
+        dict(run, figure="other", value="1", spread="", commit="def"),
+    ]
+    monkeypatch.setattr(tables, "read", lambda _: lines)
+    text = tables.Table("some", ["make it"], {"rate": "events/s"})()
+    assert text.startswith(
+        "|  | W0, 1,000 |\n| --- | --- |\n| events/s | 1,500 (best pass; 1,200 to 1,500) |\n\n"
+    )
+    assert "at commit abc on X, 2 cores" in text
+    with pytest.raises(LookupError, match="renamed"):
+        tables.Table("some", ["make it"], {"renamed": "events/s"})()
+
+
+def test_the_python_reference_is_current() -> None:
+    assert python_reference.main(["--check"]) == 0
+
+
+def test_the_python_reference_covers_every_export() -> None:
+    covered = set(re.findall(r"`(\w+)`", python_reference.INTRODUCTION))
+    covered |= {kind.__name__ for kind in python_reference.CLASSES}
+    covered |= set(re.findall(r"`(\w+Error)`", python_reference.PAGE.with_name("errors.md").read_text()))
+    assert {*pubsub_cluster.__all__, *client.__all__} <= covered
