@@ -243,6 +243,7 @@ def match_directly(
         Negative `steps_left`: the kernel gave up.
     """
     first, stop, row_stop, version, count, budget = bounds
+    out_event, out_row = out
     state, clause_start = scratch.state, rules.rows.clause_start
     state[STEPS_LEFT], state[ASKED] = budget, 0
     for event in range(len(events.event_first)):
@@ -270,9 +271,9 @@ def match_directly(
                 if not is_exact:
                     matches |= holds
                     clause += 1
-            if state[STEPS_LEFT] < 0 or count == len(out[0]):
+            if state[STEPS_LEFT] < 0 or count == len(out_event):
                 return -1, 0, 0
             if matches:
-                out[0][count], out[1][count] = event, row
+                out_event[count], out_row[count] = event, row
                 count += 1
     return state[STEPS_LEFT], count, state[ASKED]

@@ -21,6 +21,10 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     HUNG_SINGLE,
     KEPT_MAX,
     ONE_LABEL,
+    ClauseList,
+    EventLabels,
+    EventScope,
+    Span,
     find_key,
     key_of,
 )
@@ -36,11 +40,11 @@ AHEAD_LINES = 16
 @leaf
 def is_full(span: Any, entry_attribute: Any, attribute_count: Any) -> Any:
     """Say whether the entries of `span` are one of each attribute."""
-    if span[1] - span[0] != attribute_count:
+    if span.stop - span.first != attribute_count:
         return False
     differ = np.int64(0)
     for attribute in range(attribute_count):  # without a way out, so that many are compared at a time
-        differ |= np.int64(entry_attribute[Index(span[0] + attribute)]) ^ attribute
+        differ |= np.int64(entry_attribute[Index(span.first + attribute)]) ^ attribute
     return differ == 0
 
 
@@ -57,13 +61,13 @@ def write_event(span: Any, entries: Any, base: Any, code_shift: Any, facts: Any)
     attribute_count = np.int64(code_shift.shape[0])
     if is_full(span, entry_attribute, attribute_count):
         for number in range(attribute_count):
-            label = entry_label[Index(span[0] + number)]
+            label = entry_label[Index(span.first + number)]
             facts.label_of[Index(base + number)] = label
             facts.code_of[Index(base + number)] = label >> code_shift[Index(number)]
         return True
     previous = np.int32(-1)
     is_single = True
-    for entry in range(span[0], span[1]):
+    for entry in range(span.first, span.stop):
         attribute = entry_attribute[Index(entry)]
         label = entry_label[Index(entry)]
         code = label >> code_shift[Index(attribute)]
@@ -84,12 +88,12 @@ def write_event(span: Any, entries: Any, base: Any, code_shift: Any, facts: Any)
 def clear_event(span: Any, entry_attribute: Any, base: Any, facts: Any) -> None:
     """Undo `write_event`."""
     attribute_count = np.int64(facts.label_of.shape[0] >> 1)
-    if attribute_count <= 2 * (span[1] - span[0]):
+    if attribute_count <= 2 * (span.stop - span.first):
         for attribute in range(attribute_count):
             facts.label_of[Index(base + attribute)] = 0
             facts.code_of[Index(base + attribute)] = 0
         return
-    for entry in range(span[0], span[1]):
+    for entry in range(span.first, span.stop):
         attribute = entry_attribute[Index(entry)]
         facts.label_of[Index(base + attribute)] = 0
         facts.code_of[Index(base + attribute)] = 0
@@ -154,12 +158,12 @@ def check_clause(entry: Any, tables: Any, given: Any, moment: Any, out: Any) -> 
 
 
 @leaf
-def check_list(mine: Any, tables: Any, given: Any, moment: Any, out: Any) -> Any:
+def check_list(clauses: Any, tables: Any, given: Any, moment: Any, out: Any) -> Any:
     """Tell the rows of a list whose clauses hold for an event with one value per attribute.
 
     Parameters
     ----------
-    mine : tuple of (int, int)
+    clauses : tuple of (int, int)
         First entry, entries.
     tables : KeyedTables
     given : tuple
@@ -177,8 +181,8 @@ def check_list(mine: Any, tables: Any, given: Any, moment: Any, out: Any) -> Any
     base, facts, _ = given
     out_event, out_row, count = out
     intervals, kept = tables.entry, facts.kept
-    end = mine[0] + mine[1]
-    for first in range(mine[0], end, KEPT_MAX):
+    end = clauses.first + clauses.size
+    for first in range(clauses.first, end, KEPT_MAX):
         left = np.int64(0)
         for entry in range(first, min(first + KEPT_MAX, end)):
             kept[Index(left)] = entry  # without a branch: that one passes is unpredictable
@@ -197,20 +201,20 @@ def find_list(first: Any, second: Any, tables: Any) -> Any:
     """Return first entry and number of entries of the list of two label slots; 0, 0 for none."""
     found = tables.key[Index(find_key(key_of(first, second), tables.key) + 1)]
     if found < 0:
-        return np.int64(0), np.int64(0)
-    return found >> COUNT_BITS, found & COUNT_MASK
+        return ClauseList(np.int64(0), np.int64(0))
+    return ClauseList(found >> COUNT_BITS, found & COUNT_MASK)
 
 
 @leaf
-def keep_list(mine: Any, pending: Any, found: Any, entry: Any) -> Any:
+def keep_list(clauses: Any, pending: Any, found: Any, entry: Any) -> Any:
     """Ask for a list and put it where it waits; return how many wait."""
-    if mine[1] > 0:
-        pending[Index(2 * found)] = mine[0]
-        pending[Index(2 * found + 1)] = mine[1]
+    if clauses.size > 0:
+        pending[Index(2 * found)] = clauses.first
+        pending[Index(2 * found + 1)] = clauses.size
         found += 1
-        lines = min(AHEAD_LINES, mine[1] // LINE_ENTRIES + 1)
+        lines = min(AHEAD_LINES, clauses.size // LINE_ENTRIES + 1)
         for line in range(lines):
-            prefetch(entry, ENTRY_WIDTH * (mine[0] + line * LINE_ENTRIES))
+            prefetch(entry, ENTRY_WIDTH * (clauses.first + line * LINE_ENTRIES))
     return found
 
 
@@ -239,56 +243,56 @@ def find_lists(span: Any, attributes: Any, access: Any, tables: Any, half: Any, 
     label_start = access.label_start
     found = room
     hung_attribute, entry_attribute = attributes
-    by_hung = hung_attribute.shape[0] <= span[1] - span[0]
-    for number in range(hung_attribute.shape[0] if by_hung else span[1] - span[0]):
+    by_hung = hung_attribute.shape[0] <= span.stop - span.first
+    for number in range(hung_attribute.shape[0] if by_hung else span.stop - span.first):
         if by_hung:
             attribute = np.int64(hung_attribute[Index(number)])
         else:
-            attribute = np.int64(entry_attribute[Index(span[0] + number)])
+            attribute = np.int64(entry_attribute[Index(span.first + number)])
         state = access.hung[Index(attribute)]
         own = np.int64(facts.label_of[Index(base + attribute)])
         if state == 0 or own == 0:
             continue
         slot = label_start[Index(attribute)] + own
         if state & HUNG_SINGLE:
-            mine = find_list(slot, np.int64(ONE_LABEL), tables)
-            found = keep_list(mine, facts.pending, found, tables.entry)
+            clauses = find_list(slot, np.int64(ONE_LABEL), tables)
+            found = keep_list(clauses, facts.pending, found, tables.entry)
         if state & HUNG_PAIRS:
             for pair in range(access.pair_start[Index(attribute)], access.pair_start[Index(attribute + 1)]):
                 second = np.int64(access.pair_second[Index(pair)])
                 label = np.int64(facts.label_of[Index(base + second)])
                 if label > 0:
-                    mine = find_list(slot, label_start[Index(second)] + label, tables)
-                    found = keep_list(mine, facts.pending, found, tables.entry)
+                    clauses = find_list(slot, label_start[Index(second)] + label, tables)
+                    found = keep_list(clauses, facts.pending, found, tables.entry)
     return found
 
 
 @routine
 def match_at_once(
-    span: Any, entries: Any, access: Any, tables: Any, given: Any, moment: Any, out: Any
+    span: Any, entry_attribute: Any, access: Any, tables: Any, given: Any, moment: Any, out: Any
 ) -> Any:
     """Find and check the lists of any event, one after the other; as `find_lists` and `check_list`."""
     base, facts, entry_label = given
     out_event, out_row, count = out
-    for entry in range(span[0], span[1]):
-        attribute = np.int64(entries[0][entry])
+    for entry in range(span.first, span.stop):
+        attribute = np.int64(entry_attribute[entry])
         first = access.label_start[attribute] + entry_label[entry]
         start, stop = access.pair_start[attribute] - 1, access.pair_start[attribute + 1]
         for pair in range(start, stop):
             second = np.int64(access.pair_second[pair]) if pair > start else np.int64(-1)
             label = np.int64(facts.label_of[base + second]) if second >= 0 else np.int64(0)
-            options = np.int64(0), np.int64(1)
+            options = Span(np.int64(0), np.int64(1))
             if label == SEVERAL:
-                options = facts.several[2 * (base + second)], facts.several[2 * (base + second) + 1]
+                options = Span(facts.several[2 * (base + second)], facts.several[2 * (base + second) + 1])
             elif label == 0 and second >= 0:
                 continue
-            for option in range(options[0], options[1]):
+            for option in range(options.first, options.stop):
                 other = np.int64(ONE_LABEL)
                 if second >= 0:
                     chosen = np.int64(entry_label[option]) if label == SEVERAL else label
                     other = access.label_start[second] + chosen
-                mine = find_list(first, other, tables)
-                for at in range(mine[0], mine[0] + mine[1]):
+                clauses = find_list(first, other, tables)
+                for at in range(clauses.first, clauses.first + clauses.size):
                     one = np.int64(tables.entry[ENTRY_WIDTH * at])
                     two = np.int64(tables.entry[ENTRY_WIDTH * at + 1])
                     if may_hold(one, base, facts.code_of) and may_hold(two, base, facts.code_of):
@@ -336,33 +340,37 @@ def match_keyed(
     late, late_stop = np.int64(-1), np.int64(0)
     for event in range(first, event_count + 1):
         turn = np.int64(event & 1)
-        span = np.int64(0), np.int64(0)
+        span = Span(np.int64(0), np.int64(0))
         is_plain, found = True, np.int64(0)
         if event < event_count:
-            span = np.int64(entry_start[event]), np.int64(entry_start[event + 1])
+            span = Span(np.int64(entry_start[event]), np.int64(entry_start[event + 1]))
             is_plain = write_event(span, entries, turn * half, access.code_shift, facts)
-            is_plain &= span[1] - span[0] + keys_more <= PENDING_MAX
+            is_plain &= span.stop - span.first + keys_more <= PENDING_MAX
             if is_plain:
                 attributes = hung_attribute, entry_attribute
                 found = find_lists(span, attributes, access, tables, (turn * half, facts), turn * PENDING_MAX)
         kept = count
         if late >= 0:
             base = (1 - turn) * half
-            given = base, facts, entry_label
-            moment = late, row_stop, version, stamp + late, removed_version
+            given = EventLabels(base, facts, entry_label)
+            moment = EventScope(late, row_stop, version, stamp + late, removed_version)
             for at in range((1 - turn) * PENDING_MAX, late_stop):
-                mine = np.int64(facts.pending[Index(2 * at)]), np.int64(facts.pending[Index(2 * at + 1)])
-                count = check_list(mine, tables, given, moment, (out_event, out_row, count))
-            clear_event((entry_start[late], entry_start[late + 1]), entry_attribute, base, facts)
+                clauses = ClauseList(
+                    np.int64(facts.pending[Index(2 * at)]), np.int64(facts.pending[Index(2 * at + 1)])
+                )
+                count = check_list(clauses, tables, given, moment, (out_event, out_row, count))
+            clear_event(Span(entry_start[late], entry_start[late + 1]), entry_attribute, base, facts)
             if count > out_event.shape[0]:
                 clear_event(span, entry_attribute, turn * half, facts)
                 return OVERFLOW, late, kept
         late, late_stop = np.int64(event), found
         if not is_plain:
             kept = count
-            given = turn * half, facts, entry_label
-            moment = np.int64(event), row_stop, version, stamp + event, removed_version
-            count = match_at_once(span, entries, access, tables, given, moment, (out_event, out_row, count))
+            given = EventLabels(turn * half, facts, entry_label)
+            moment = EventScope(np.int64(event), row_stop, version, stamp + event, removed_version)
+            count = match_at_once(
+                span, entry_attribute, access, tables, given, moment, (out_event, out_row, count)
+            )
             clear_event(span, entry_attribute, turn * half, facts)
             late = np.int64(-1)
             if count > out_event.shape[0]:

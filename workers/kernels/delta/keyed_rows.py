@@ -37,6 +37,7 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     SET_LABELS,
     SET_LABELS_MAX,
     SETS,
+    Span,
     find_key,
     key_of,
     mix_key,
@@ -218,8 +219,9 @@ def enter_clause(key: Any, intervals: Any, clause: Any, tables: Any, code_shift:
         used[LONGEST] = max(used[LONGEST], 2 * count)
     tables.key[at + 1] = (first << COUNT_BITS) + count + 1
     to = first + count
-    tables.entry[ENTRY_WIDTH * to] = interval_of(intervals[0], tables.predicate_test, code_shift)
-    tables.entry[ENTRY_WIDTH * to + 1] = interval_of(intervals[1], tables.predicate_test, code_shift)
+    one, two = intervals
+    tables.entry[ENTRY_WIDTH * to] = interval_of(one, tables.predicate_test, code_shift)
+    tables.entry[ENTRY_WIDTH * to + 1] = interval_of(two, tables.predicate_test, code_shift)
     tables.entry_clause[to] = clause
 
 
@@ -262,32 +264,32 @@ def add_row(row: Any, clauses: Any, rows: Any, sources: Any, access: Any, tables
     used = tables.used
     first_clause, first_literal = used[CLAUSES], used[LITERALS]
     to = first_literal
-    for clause in range(clauses[0], clauses[1]):
-        span = np.int64(rows.literal_start[clause]), np.int64(rows.literal_start[clause + 1])
+    for clause in range(clauses.first, clauses.stop):
+        span = Span(np.int64(rows.literal_start[clause]), np.int64(rows.literal_start[clause + 1]))
         stop = list_clause(span, rows.literal, sources, tables, to)
         has_key = False
         for at in range(to, max(stop, to)):
             has_key |= is_point(np.int64(tables.literal[at]), tables.predicate_test)
         if not has_key:
             return False
-        mine = first_clause + clause - clauses[0]
+        mine = first_clause + clause - clauses.first
         tables.clause_start[mine] = to
         tables.clause_start[mine + 1] = stop
         to = stop
-    several = clauses[1] - clauses[0] > 1
-    stop_clause = first_clause + clauses[1] - clauses[0]
+    several = clauses.stop - clauses.first > 1
+    stop_clause = first_clause + clauses.stop - clauses.first
     kept = first_literal
     for clause in range(first_clause, stop_clause):
-        span = np.int64(tables.clause_start[clause]), np.int64(tables.clause_start[clause + 1])
+        span = Span(np.int64(tables.clause_start[clause]), np.int64(tables.clause_start[clause + 1]))
         key, one, two = choose_key(span, tables, access, point_of)
         stop = drop_literals(span, one, two, tables.literal)
-        interval = narrowest((span[0], stop), np.int64(-1), tables, access.label_start)
-        second = narrowest((span[0], stop), interval, tables, access.label_start)
+        interval = narrowest(Span(span.first, stop), np.int64(-1), tables, access.label_start)
+        second = narrowest(Span(span.first, stop), interval, tables, access.label_start)
         enter_clause(key, (interval, second), clause, tables, access.code_shift)
         tables.clause_row[clause] = row
         tables.clause_first[clause] = first_clause if several else -1
         tables.clause_start[clause] = kept
-        for at in range(span[0], stop):
+        for at in range(span.first, stop):
             tables.literal[kept] = tables.literal[at]
             kept += 1
     tables.clause_start[stop_clause] = kept
@@ -325,11 +327,11 @@ def add_rows(span: Any, rows: Any, sources: Any, access: Any, tables: Any, point
             tables.used[PRUNED] = max(tables.used[PRUNED], removed)
             continue
         end = np.int64(rows.clause_start[row + 1])
-        clauses = np.int64(rows.clause_start[row]) >> 1, end >> 1
-        clause_count = clauses[1] - clauses[0]
+        clauses = Span(np.int64(rows.clause_start[row]) >> 1, end >> 1)
+        clause_count = clauses.stop - clauses.first
         if clause_count == 0:
             continue
-        literals = np.int64(rows.literal_start[clauses[1]]) - np.int64(rows.literal_start[clauses[0]])
+        literals = np.int64(rows.literal_start[clauses.stop]) - np.int64(rows.literal_start[clauses.first])
         holds = (end & 1) == 0 and clause_count <= ROW_CLAUSES_MAX and literals <= ROW_LITERALS_MAX
         if holds:
             if not has_room(clause_count, tables):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.index import blob
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.tables import Index
@@ -95,6 +96,38 @@ class KeyedFacts(NamedTuple):
     several: Any  # int64[4 * A]: first and last + 1 entry
     kept: Any  # int64[KEPT_MAX]: where entries are that pass their first interval
     pending: Any  # int32[2 * 2 * PENDING_MAX]: first entry and number of entries of lists to be checked
+
+
+class Span(NamedTuple):
+    """A half-open range of indices."""
+
+    first: int
+    stop: int
+
+
+class ClauseList(NamedTuple):
+    """The clauses of one key, as a range of `KeyedTables.entry_clause`."""
+
+    first: int
+    size: int
+
+
+class EventLabels(NamedTuple):
+    """The labels of the event that is being checked."""
+
+    base: int  # where its half of `facts` starts
+    facts: KeyedFacts
+    entry_label: I4
+
+
+class EventScope(NamedTuple):
+    """The event that is being checked, and which catalogue rows it may match."""
+
+    event: int
+    row_stop: int
+    version: int
+    stamp: int
+    removed_version: I8
 
 
 @leaf

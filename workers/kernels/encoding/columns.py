@@ -144,6 +144,7 @@ def encode_columns(
     width = np.int64(columns.shape[0])
     to = np.int64(0)
     begin, until = span
+    _, out_label = out
     for first in range(begin, until, BLOCK_EVENTS):
         stop: Any = min(first + BLOCK_EVENTS, until)
         end = to + (stop - first) * width
@@ -154,10 +155,10 @@ def encode_columns(
             item = columns[at, COLUMN_ITEM]
             if kind == INTEGERS and valid == NO_BUFFER and lookup.numbers.number_method[attribute] == DIRECT:
                 start = values + item * first, item
-                direct_labels(data, start, attribute, lookup.numbers, (to + at, end, width), out[1])
+                direct_labels(data, start, attribute, lookup.numbers, (to + at, end, width), out_label)
             else:
                 column = kind, attribute, valid, values, columns[at, COLUMN_OFFSETS], item
-                column_labels(data, column, (first, stop), lookup, (to + at, width), out[1])
+                column_labels(data, column, (first, stop), lookup, (to + at, width), out_label)
         to = drop_gaps(first - begin, stop - begin, columns, to, entry_start, out) if has_gaps else end
     if has_gaps:
         entry_start[until - begin] = to

@@ -11,6 +11,9 @@ from typing import Any
 
 from pubsub_cluster.shm.index.blob import LINE_WORDS
 from pubsub_cluster.workers.kernels._jit import kernel
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    LiteralInputs,
+)
 from pubsub_cluster.workers.kernels.matching.check import check_section
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 
@@ -166,5 +169,5 @@ def check_sections(start: Any, group: Any, blobs: Any, given: Any, kept: Any) ->
             prefetch(blobs.word, start[at])
             prefetch(blobs.word, start[at] + LINE_WORDS)
         for at in range(first, first + group):
-            found += check_section(start[at], blobs, given, kept)[0]
+            found += check_section(start[at], blobs, LiteralInputs(*given), kept)[0]
     return found

@@ -32,6 +32,9 @@ from pubsub_cluster.shm.index.blob import (
     UNIFORM_SHIFT,
 )
 from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    SectionShape,
+)
 from pubsub_cluster.workers.kernels.matching.scatter import has_option, option_count_of, option_of
 from pubsub_cluster.workers.kernels.matching.uniform import any_inside, uniform_hold
 from pubsub_cluster.workers.kernels.tables import SEVERAL, Index
@@ -267,7 +270,7 @@ def check_section(start: Any, blobs: Any, given: Any, kept: Any) -> Any:
         count, at = uniform_hold(at, (uniform_columns, entry_count), blobs, facts, entry_label, kept)
         columns_at = at
     else:
-        shape = entry_count, flag_columns, interval_columns, test_columns, is_narrow
+        shape = SectionShape(entry_count, flag_columns, interval_columns, test_columns, is_narrow)
         count = first_hold(shape, at, blobs, given, survivor)
         done = 1
         first_words = interval_words(entry_count, is_narrow)
@@ -276,7 +279,7 @@ def check_section(start: Any, blobs: Any, given: Any, kept: Any) -> Any:
     targets += interval_columns * interval_words(entry_count, is_narrow)
     if count == 0:
         return 0, targets
-    shape = entry_count, flag_columns, interval_columns, test_columns, is_narrow
+    shape = SectionShape(entry_count, flag_columns, interval_columns, test_columns, is_narrow)
     return columns_hold(shape, columns_at, done, count, blobs, given, survivor), targets
 
 

@@ -32,6 +32,17 @@ from pubsub_cluster.shm.index.blob import (
     UNIFORM_SHIFT,
 )
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    Emitter,
+    EventEntries,
+    FactWriter,
+    KeyTables,
+    LiteralInputs,
+    PrefetchLines,
+    ProbeOptions,
+    ProbeState,
+    SlotTables,
+)
 from pubsub_cluster.workers.kernels.matching.check import check_flags, check_section, digits_match
 from pubsub_cluster.workers.kernels.matching.emit import (
     tell_column,
@@ -100,8 +111,8 @@ def check_places(
     kept, fronts, ask_fronts = checking
     out_row, count, stamp = out
     parts, digits, probes = probing
-    blob, survivor, facts = blobs.word, kept.survivor, given[1]
-    all_once = telling[4] > MANY_CLAUSES and telling[2].program_row.shape[0] == 0
+    blob, survivor, facts = blobs.word, kept.survivor, given.facts
+    all_once = telling.once_from > MANY_CLAUSES and telling.programs.program_row.shape[0] == 0
     late = np.int64(0)
     for number in range(pending):
         start = places.blob_at[Index(number)]
@@ -110,8 +121,8 @@ def check_places(
         while True:
             head = blob[Index(start)]
             if head < 0:
-                before, shape = late, front_parts(start, head, blob)
-                late = list_late(shape, head, blobs, fronts, late)
+                before, offsets = late, front_parts(start, head, blob)
+                late = list_late(offsets, head, blobs, fronts, late)
                 if (head & HEAD_LABELS) != 0 and late > before:
                     probe = places.blob_probe[Index(number)]
                     late = before if is_closed(start, probe, blob, parts, probes, digits) else late
@@ -120,7 +131,7 @@ def check_places(
                     late = np.int64(0)
                 if (head & HEAD_MORE) == 0:
                     break
-                start = shape[2] + np.int64(head & ENTRY_MASK)
+                start = offsets.targets + np.int64(head & ENTRY_MASK)
                 start += -start & (LINE_WORDS - 1)
                 continue
             entry_count = np.int64(head & ENTRY_MASK)
@@ -197,23 +208,24 @@ def write_facts(event: Any, pair: Any, entries: Any, bits: Any, raising: Any, fa
     `raising` are `attribute_point`, FlagLists, `has_labels`, `Scratch.raised`, `cursor`, `flag_pair`, and
     (`has_fronts`, `label_shift`, Fronts).
     """
-    attribute_point, flags, has_labels, raised_point, cursor, flag_pair, fronted = raising
+    attribute_point, flags, has_labels, raised_point, cursor, flag_pair, has_fronts, label_shift, fronts = (
+        raising
+    )
     turn = event & 1
     first = turn * (raised_point.shape[0] >> 1)
     flag_points((raised_point, first, cursor[Index(CURSOR_RAISED + turn)]), pair, flag_pair)
     set_flags(event, entries, bits, attribute_point, flags, flag_pair, pair)
     if has_labels:
-        span = entries[0][event], entries[0][event + 1]
+        span = entries.start[event], entries.start[event + 1]
         if pair == PAIR_HOLDS:
-            write_labels(span, entries[1], entries[2], facts)
+            write_labels(span, entries.attribute, entries.label, facts)
         else:
-            clear_labels(span, entries[1], facts.label_of)
-        has_fronts, label_shift, fronts = fronted
+            clear_labels(span, entries.attribute, facts.label_of)
         if has_fronts:
             if pair == PAIR_HOLDS:
-                write_fronts(span, entries[1], entries[2], label_shift, fronts)
+                write_fronts(span, entries.attribute, entries.label, label_shift, fronts)
             else:
-                clear_fronts(span, entries[1], fronts)
+                clear_fronts(span, entries.attribute, fronts)
 
 
 @leaf
@@ -244,20 +256,30 @@ def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: An
         OK and the event count, or OVERFLOW and the event to go on from with a longer `out_row`.
     """
     first_event, stamp_base, ask, all_mine = start
-    entries = events.entry_start, events.entry_attribute, events.entry_label
+    entries = EventEntries(events.entry_start, events.entry_attribute, events.entry_label)
     points, areas, mine = tables.points, tables.areas, tables.partition_mine
     digits, facts, cursor = scratch.digits, scratch.facts, scratch.cursor
     probes, places, raised = scratch.probes, scratch.places, scratch.raised
-    keyed = tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
+    keyed = KeyTables(
+        tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
+    )
     known = points, tables.slices, tables.part_codes
-    slotted = tables.slots, points, tables.blobs.word
+    slotted = SlotTables(tables.slots, points, tables.blobs.word)
     bits = events.bit_start, events.bit
-    fronted = tables.has_fronts, tables.label_shift, scratch.fronts
-    known_flags = points.attribute_point, tables.flags, tables.has_labels
-    raising = *known_flags, raised, cursor, scratch.flag_pair, fronted
-    asking = ask, not tables.has_fronts
+    raising = FactWriter(
+        points.attribute_point,
+        tables.flags,
+        tables.has_labels,
+        raised,
+        cursor,
+        scratch.flag_pair,
+        tables.has_fronts,
+        tables.label_shift,
+        scratch.fronts,
+    )
+    asking = PrefetchLines(ask, not tables.has_fronts)
     checking = scratch.kept, scratch.fronts, ask and tables.has_fronts
-    stamped = tables.row_many, scratch.row_stamp, tables.programs, scratch.program_stamp
+    options = ProbeOptions(ask, all_mine)
     count = np.int64(out_start[first_event])
     event, ahead, stop = np.int64(first_event), np.int64(-1), np.int64(events.entry_start.shape[0] - 1)
     probe_counts = np.int64(0), np.int64(0)
@@ -268,9 +290,9 @@ def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: An
     while event < stop:
         is_checked, done, pending = is_asked, True, np.int64(0)
         if is_asked:
-            pending = resolve_probes(probe_counts, areas, slotted[2], probes, places, asking)
+            pending = resolve_probes(probe_counts, areas, slotted.blob, probes, places, asking)
             done = tables_done
-            if done and slotted[0].cluster_start.shape[0] != 0:
+            if done and slotted.slots.cluster_start.shape[0] != 0:
                 how = asking, all_mine
                 pending, done = collect_slots(event, pending, slotted, events, cursor, places, mine, how)
         # Keys of the next event are computed before this one is checked, unless its digits are needed still.
@@ -280,15 +302,18 @@ def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: An
             if ahead < target:
                 begin_event(target, ahead, known, entries, raised, digits, cursor)
                 ahead, tables_done = target, False
-            probing = digits, probes, scratch.key, cursor, tables_done
-            probe_counts, tables_done = collect_probes(target, entries, keyed, probing, mine, (ask, all_mine))
+            probing = ProbeState(digits, probes, scratch.key, cursor, tables_done)
+            probe_counts, tables_done = collect_probes(target, entries, keyed, probing, mine, options)
         if is_checked:
             if is_new:
                 write_facts(event, np.uint16(PAIR_HOLDS), entries, bits, raising, facts)
             is_new = done
-            telling = *stamped, once_from_of(cursor[CURSOR_SINGLE + (event & 1)], tables.many_max)
+            once_from = once_from_of(cursor[CURSOR_SINGLE + (event & 1)], tables.many_max)
+            telling = Emitter(
+                tables.row_many, scratch.row_stamp, tables.programs, scratch.program_stamp, once_from
+            )
             out = out_row, count, stamp_base + event
-            given, closing = (tables.tests, facts, entries[2]), (tables.parts, digits, probes)
+            given, closing = LiteralInputs(tables.tests, facts, entries.label), (tables.parts, digits, probes)
             count = check_places(pending, tables.blobs, telling, given, closing, places, checking, out)
             if done:
                 write_facts(event, np.uint16(PAIR_FAILS), entries, bits, raising, facts)

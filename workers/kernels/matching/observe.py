@@ -28,6 +28,14 @@ from pubsub_cluster.shm.index.blob import (
     UNIFORM_SHIFT,
 )
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    EventEntries,
+    KeyTables,
+    PrefetchLines,
+    ProbeOptions,
+    ProbeState,
+    SlotTables,
+)
 from pubsub_cluster.workers.kernels.matching.check import interval_words
 from pubsub_cluster.workers.kernels.matching.prefilter import front_parts
 from pubsub_cluster.workers.kernels.matching.probe import collect_probes, collect_slots, resolve_probes
@@ -44,7 +52,7 @@ def targets_of(start: Any, blob: Any) -> Any:
     """Return the word of the first target of a section (`shm.index.blob` has the form)."""
     head = blob[start]
     if head < 0:
-        return front_parts(start, head, blob)[2]
+        return front_parts(start, head, blob).targets
     entry_count = np.int64(head & ENTRY_MASK)
     flag_columns = np.int64((head >> FLAG_SHIFT) & FLAG_MASK)
     uniform_columns = np.int64((head >> UNIFORM_SHIFT) & UNIFORM_MASK)
@@ -62,7 +70,7 @@ def targets_of(start: Any, blob: Any) -> Any:
         at += 1 + 2 * blob[at]
         word_columns -= 1
     for _ in range(uniform_columns):
-        at = uniform_parts(at, entry_count, blob)[3]
+        at = uniform_parts(at, entry_count, blob).stop
     words = interval_words(entry_count, (head & HEAD_NARROW) != 0)
     return at + word_columns * entry_count + interval_columns * words
 
@@ -122,16 +130,18 @@ def observe_events(
     ===========  ======================================================================  ======
     """
     never = np.bool_(False)  # a literal would be a type of its own, as in `match_events`
-    how, asking = (never, all_mine), (never, never)
+    how, asking = ProbeOptions(never, all_mine), PrefetchLines(never, never)
     slot_how = asking, all_mine
     direct_area, direct_table = direct
     slots = work.shape[0] - 1
-    entries = events.entry_start, events.entry_attribute, events.entry_label
+    entries = EventEntries(events.entry_start, events.entry_attribute, events.entry_label)
     points, areas, blob, mine = tables.points, tables.areas, tables.blobs.word, tables.partition_mine
     digits = scratch.digits
     cursor, probes, places = scratch.cursor, scratch.probes, scratch.places
-    keyed = tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
-    slotted = tables.slots, points, blob
+    keyed = KeyTables(
+        tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
+    )
+    slotted = SlotTables(tables.slots, points, blob)
     seen = places, blob
     for event in range(stop):
         clear_digits(event - 1, entries, tables.part_codes, digits.digit_of)
@@ -140,7 +150,7 @@ def observe_events(
             cursor[at] = 0
         tables_done = never
         while not tables_done:
-            probing = digits, probes, scratch.key, cursor, tables_done
+            probing = ProbeState(digits, probes, scratch.key, cursor, tables_done)
             (direct_count, hash_count), tables_done = collect_probes(
                 event, entries, keyed, probing, mine, how
             )

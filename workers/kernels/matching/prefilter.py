@@ -23,6 +23,9 @@ from pubsub_cluster.shm.index.blob import (
     LINE_WORDS,
 )
 from pubsub_cluster.workers.kernels._jit import leaf
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    PrefilterOffsets,
+)
 from pubsub_cluster.workers.kernels.matching.check import inside
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.tables import Fronts, Index
@@ -88,7 +91,7 @@ def front_parts(start: Any, head: Any, blob: Any) -> Any:
         at += 1 + blob[Index(at)]
     at += at & 1
     rows = at + (entry_count + (FRONT_ENTRIES - 1)) // FRONT_ENTRIES * FRONT_WORDS
-    return at, rows, rows + entry_count * words, words
+    return PrefilterOffsets(at, rows, rows + entry_count * words, words)
 
 
 @leaf

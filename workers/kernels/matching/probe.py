@@ -140,8 +140,8 @@ def collect_combinations(
     """
     table, mode = table_mode
     direct_count, hash_count = counts
-    parts, areas, _, _, attribute_point = keyed
-    digits, probes, scratch_key, _, _ = probing
+    parts, areas, attribute_point = keyed.parts, keyed.areas, keyed.attribute_point
+    digits, probes, scratch_key = probing.digits, probing.probes, probing.key
     room = PENDING_MAX - direct_count - hash_count
     total = combination_count(table, parts, digits)
     if total > room and (total <= PENDING_MAX or room == 0):
@@ -153,8 +153,8 @@ def collect_combinations(
     else:
         span = total, done, room
         found, first, done = list_keys(table, span, parts, areas, attribute_point, digits, scratch_key)
-    if how[1] and (mode & TABLE_DIRECT) != 0:
-        direct_count = add_direct(table, found, direct_count, areas, scratch_key, probes, how[0])
+    if how.all_mine and (mode & TABLE_DIRECT) != 0:
+        direct_count = add_direct(table, found, direct_count, areas, scratch_key, probes, how.prefetch)
         found = np.int64(0)
     for at in range(found):
         combination = first + at if first >= 0 else first
@@ -254,9 +254,9 @@ def add_blob(position: Any, probe: Any, count: Any, blob_words: Any, places: Any
     """Add a place of the blob to the pending ones; `ask`: for its first line, and for the second one."""
     places.blob_at[Index(count)] = position
     places.blob_probe[Index(count)] = probe
-    if ask[0]:
+    if ask.first:
         prefetch(blob_words, position)
-        if ask[1]:
+        if ask.second:
             prefetch(blob_words, position + LINE_WORDS)
     return count + 1
 

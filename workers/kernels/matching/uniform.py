@@ -22,6 +22,9 @@ from pubsub_cluster.shm.index.blob import (
     LINE_WORDS,
 )
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    UniformColumn,
+)
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.tables import SEVERAL, Index
 
@@ -73,11 +76,12 @@ def mark_several(
         First and last + 1 entry of the event.
     """
     has_first, has_last, common, top, size = sides
+    first_value, stop_value = several
     last = first + size if has_first else first
     for entry in range(entry_count):
         lo = np.int64(items[first + entry]) if has_first else common
         hi = top - np.int64(items[last + entry]) if has_last else common
-        mark[entry] &= any_inside(lo, hi, several[0], several[1], entry_label)
+        mark[entry] &= any_inside(lo, hi, first_value, stop_value, entry_label)
 
 
 @leaf
@@ -91,7 +95,7 @@ def uniform_parts(at: Any, entry_count: Any, blob: Any) -> Any:
         common = np.int64(blob[Index(data)])
         data += 1
     shift = 1 if (code & COLUMN_WIDE) != 0 else 2
-    return code, common, data, data + ((sides * entry_count + (1 << shift) - 1) >> shift)
+    return UniformColumn(code, common, data, data + ((sides * entry_count + (1 << shift) - 1) >> shift))
 
 
 @leaf
@@ -174,7 +178,7 @@ def uniform_hold(at: Any, shape: Any, blobs: Any, facts: Any, entry_label: Any, 
     for _ in range(columns):
         parts = uniform_parts(at, entry_count, blobs.word)
         mark_uniform(parts, (entry_count, reach), blobs, facts, entry_label, mark)
-        at = parts[3]
+        at = parts.stop
     count = np.int64(0)
     for word in range(word_count):
         if mark_word[Index(word)] != 0:

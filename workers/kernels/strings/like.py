@@ -8,13 +8,11 @@ of the text's size, and the few tests that run out are left to the linear search
 from __future__ import annotations
 
 import numpy as np
-from numpy.typing import NDArray
 
+from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char
 from pubsub_cluster.workers.kernels.tables import Index
-
-Bytes = NDArray[np.uint8]
 
 # An encoded pattern is a flag (1: ignore case), then UTF-8 mixed with these bytes, which UTF-8 never uses.
 ONE_CHARACTER, STAR, LAST_STAR, END = 0xFC, 0xFD, 0xFE, 0xFF
@@ -25,14 +23,14 @@ STEPS_PER_BYTE, STEPS_MIN = 4, 1_024
 
 
 @leaf
-def next_character(data: Bytes, at: int) -> int:
+def next_character(data: U1, at: int) -> int:
     """Return where the character after the one at `at` starts."""
     lead = data[at]
     return at + 1 + int(lead >= 0xC0) + int(lead >= 0xE0) + int(lead >= 0xF0)
 
 
 @leaf
-def tail_start(data: Bytes, at: int, stop: int, patterns: Bytes, place: int) -> int:
+def tail_start(data: U1, at: int, stop: int, patterns: U1, place: int) -> int:
     """Return where the starless rest of a pattern must start to end at `stop`; below `at` if it cannot."""
     while patterns[place] != END:
         if patterns[place] & 0xC0 != 0x80:
@@ -44,7 +42,7 @@ def tail_start(data: Bytes, at: int, stop: int, patterns: Bytes, place: int) -> 
 
 
 @leaf
-def next_candidate(data: Bytes, at: int, stop: int, wanted: int, ignores_case: bool) -> int:
+def next_candidate(data: U1, at: int, stop: int, wanted: int, ignores_case: bool) -> int:
     """Skip the characters that cannot start with the byte `wanted`, even when folded."""
     if ignores_case:
         while at < stop and data[Index(at)] < 0x80 and data[Index(at)] | 0x20 != wanted | 0x20:
@@ -56,7 +54,7 @@ def next_candidate(data: Bytes, at: int, stop: int, wanted: int, ignores_case: b
 
 
 @routine
-def confirm_like(text: tuple[Bytes, int, int], patterns: Bytes, place: int, folding: Folding) -> int:
+def confirm_like(text: tuple[U1, int, int], patterns: U1, place: int, folding: Folding) -> int:
     """Test (data, start, stop), valid UTF-8, on the pattern at `place`; return FAILS, HOLDS or UNDECIDED."""
     data, at, stop = text
     ignores_case = patterns[place] != 0
