@@ -11,6 +11,8 @@ again while they become more: `choose_pairs`.
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
 import numpy.typing as npt
 
@@ -358,7 +360,7 @@ def _with_more_room(tables: KeyedTables, everything: bool = False) -> KeyedTable
         ("key",): 2 * KEY_WIDTH * (used[KEYS] + clause_count) > len(tables.key),
         ("entry", "entry_clause"): entries > len(tables.entry_clause),
     }
-    grown: dict[str, npt.NDArray[np.generic]] = {}
+    grown: dict[str, npt.NDArray[Any]] = {}
     for names, is_scarce in scarce.items():
         for name in names if is_scarce or everything else ():
             column = getattr(tables, name)

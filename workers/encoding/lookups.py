@@ -18,6 +18,7 @@ from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, TEST_WIDTH, CodeSpaces
 from pubsub_cluster.workers.kernels.encoding import lookup as kernels
 from pubsub_cluster.workers.kernels.inputs import kernel_input
+from pubsub_cluster.workers.kernels.scalars import uint64
 
 DIRECT_SIZE_MIN = 256
 """An integer table may have so many places whatever it holds, or `DIRECT_SPREAD` times its constants."""
@@ -29,7 +30,7 @@ BYTE_PLACES_MAX = 1 << 18
 HASH_COUNT_MIN = 5
 """Fewer constants are found as fast by binary search."""
 PROBES_MAX = 64
-_SEED = np.uint64(int.from_bytes(os.urandom(8), "little"))
+_SEED = uint64(int.from_bytes(os.urandom(8), "little"))
 _METHOD_NAMES = ("search", "direct", "hash")
 
 

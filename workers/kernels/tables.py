@@ -17,7 +17,10 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-Index = np.uintp
+from pubsub_cluster.language.arrays import I4, I8, U1, U2, U8
+from pubsub_cluster.workers.kernels.scalars import uintp
+
+Index = uintp
 """In hot loops: an index of this type is not looked at for being negative."""
 
 SEVERAL = -1
@@ -39,64 +42,64 @@ it has, and whether no attribute has several values."""
 class Points(NamedTuple):
     """Labels that are points: with a point predicate each."""
 
-    point_base: Any  # int64[A]: first item in label_point, -1 for none
-    label_point: Any  # int32[]: point predicate of a label, -1 for none
-    attribute_point: Any  # int32[A+1]: first point predicate
+    point_base: I8  # [A]: first item in label_point, -1 for none
+    label_point: I4  # point predicate of a label, -1 for none
+    attribute_point: I4  # [A+1]: first point predicate
 
 
 class FlagLists(NamedTuple):
     """Labels to the flags, other than those of points, of the predicates that they make hold."""
 
-    flag_base: Any  # int64[A]: first item in flag_start, -1 for none
-    flag_start: Any  # int32[n+1]
-    flag_test: Any  # int32[]: predicates
+    flag_base: I8  # [A]: first item in flag_start, -1 for none
+    flag_start: I4  # [n+1]
+    flag_test: I4  # predicates
 
 
 class Slices(NamedTuple):
     """Labels to cells."""
 
-    slice_start: Any  # int32[A+1]
-    slice_label: Any  # int32[]: first label of each slice
+    slice_start: I4  # [A+1]
+    slice_label: I4  # first label of each slice
 
 
 class Parts(NamedTuple):
     """What the keys of each table are made of."""
 
-    table_part: Any  # int32[T+1]
-    part_code: Any  # int32[]
-    part_multiplier: Any  # int64[]
-    table_offset: Any  # int64[T]
+    table_part: I4  # [T+1]
+    part_code: I4
+    part_multiplier: I8
+    table_offset: I8  # [T]
 
 
 class Areas(NamedTuple):
     """Where the keys of each table lie."""
 
-    table_area: Any  # int64[T]: first item in table_direct, or first entry in table_hash
-    table_size: Any  # int64[T]: keys, or entries that a hash is looked up in
-    table_places: Any  # int64[T]: items or entries, overflow included
-    table_mode: Any  # uint8[T]: shm.blob TABLE_*
-    table_direct: Any  # int32[]: blob word or -1
-    table_hash: Any  # int64[2H]: entries of key and blob word (-1: free)
+    table_area: I8  # [T]: first item in table_direct, or first entry in table_hash
+    table_size: I8  # [T]: keys, or entries that a hash is looked up in
+    table_places: I8  # [T]: items or entries, overflow included
+    table_mode: U1  # [T]: shm.blob TABLE_*
+    table_direct: I4  # blob word or -1
+    table_hash: I8  # [2H]: entries of key and blob word (-1: free)
 
 
 class Slots(NamedTuple):
     """Clusters of the slots, which an event opens without a key."""
 
-    access_start: Any  # int32[S+1]: first cluster of each slot
-    cluster_start: Any  # int64[C]: blob word
-    cluster_partition: Any  # int32[C]
+    access_start: I4  # [S+1]: first cluster of each slot
+    cluster_start: I8  # [C]: blob word
+    cluster_partition: I4  # [C]
 
 
 class Blobs(NamedTuple):
     """The blob of sections: the same memory as numbers of four sizes."""
 
-    word: Any  # int32[]
-    half: Any  # uint16[]
-    byte: Any  # uint8[]
-    long: Any  # uint64[]
+    word: I4
+    half: U2
+    byte: U1
+    long: U8
 
 
-def blobs_of(word: Any) -> Blobs:
+def blobs_of(word: I4) -> Blobs:
     """Return a blob, int32[], as numbers of all sizes."""
     whole = word[: len(word) // 2 * 2]
     return Blobs(word, word.view(np.uint16), word.view(np.uint8), whole.view(np.uint64))
@@ -105,42 +108,42 @@ def blobs_of(word: Any) -> Blobs:
 class Tests(NamedTuple):
     """What literals mean that have no flag."""
 
-    predicate_test: Any  # int32[4P]
-    set_start: Any  # int32[K+1]
-    set_label: Any  # int32[]
+    predicate_test: I4  # [4P]
+    set_start: I4  # [K+1]
+    set_label: I4
 
 
 class Programs(NamedTuple):
     """Rows that are more than a conjunction."""
 
-    program_start: Any  # int32[G+1]
-    program_code: Any  # int32[], steps
-    program_row: Any  # int32[G]
+    program_start: I4  # [G+1]
+    program_code: I4  # steps
+    program_row: I4  # [G]
 
 
 class MatchTables(NamedTuple):
     """What the kernel reads of a layout and of this worker's share; columns as in
     `shm.index.layout.LayoutView`."""
 
-    points: Any  # Points
-    flags: Any  # FlagLists
-    slices: Any  # Slices
-    attribute_table: Any  # int32[A+1]: first table that hangs off the attribute
-    table_attribute: Any  # int32[]: attributes that tables hang off, ascending
-    part_codes: Any  # int32[]: the distinct ones
-    parts: Any  # Parts
-    areas: Any  # Areas
-    slots: Any  # Slots
-    blobs: Any  # Blobs
-    tests: Any  # Tests
-    programs: Any  # Programs
-    row_many: Any  # uint8[R]
-    many_max: Any  # int, the largest of row_many
-    has_labels: Any  # bool: some predicate has no flag
-    has_fronts: Any  # bool: some section has a front
-    label_shift: Any  # uint8[A]: bits of a label that fronts do without
-    is_exact: Any  # bool: no two accesses have one key
-    partition_mine: Any  # uint8[P], 1 for the partitions of this shard
+    points: Points
+    flags: FlagLists
+    slices: Slices
+    attribute_table: I4  # [A+1]: first table that hangs off the attribute
+    table_attribute: I4  # attributes that tables hang off, ascending
+    part_codes: I4  # the distinct ones
+    parts: Parts
+    areas: Areas
+    slots: Slots
+    blobs: Blobs
+    tests: Tests
+    programs: Programs
+    row_many: U1  # [R]
+    many_max: int  # the largest of row_many
+    has_labels: bool  # some predicate has no flag
+    has_fronts: bool  # some section has a front
+    label_shift: U1  # [A]: bits of a label that fronts do without
+    is_exact: bool  # no two accesses have one key
+    partition_mine: U1  # [P], 1 for the partitions of this shard
 
 
 TABLE_GROUPS: dict[str, Any] = {
@@ -159,77 +162,77 @@ TABLE_GROUPS: dict[str, Any] = {
 class EventTables(NamedTuple):
     """An encoded batch; event-major."""
 
-    entry_start: Any  # int64[n+1]
-    entry_attribute: Any  # int32[], grouped within an event
-    entry_label: Any  # int32[], distinct within an event and attribute
-    bit_start: Any  # int64[n+1]
-    bit: Any  # int32[]
+    entry_start: I8  # [n+1]
+    entry_attribute: I4  # grouped within an event
+    entry_label: I4  # distinct within an event and attribute
+    bit_start: I8  # [n+1]
+    bit: I4
 
 
 class Facts(NamedTuple):
     """What literals are decided by; between events `label_of` is all 0, `flag` 0 and 1 in turn."""
 
-    label_of: Any  # int32[A]: 0 missing, SEVERAL, or the label
-    several: Any  # int64[2A]: first and last + 1 entry of an attribute with several values
-    flag: Any  # uint8[2F]: by literal of a predicate with a flag: holds
+    label_of: I4  # [A]: 0 missing, SEVERAL, or the label
+    several: I8  # [2A]: first and last + 1 entry of an attribute with several values
+    flag: U1  # [2F]: by literal of a predicate with a flag: holds
 
 
 class Digits(NamedTuple):
     """What keys are computed from: while an event is probed, `digit_of` is right for all of `part_codes`."""
 
-    digit_of: Any  # int32[2A]: by part code
-    option_start: Any  # int32[2A]: by part code, for SEVERAL_DIGITS
-    option_count: Any  # int32[2A]
-    option_digit: Any  # int32[>= 3 * most entries of an event]
+    digit_of: I4  # [2A]: by part code
+    option_start: I4  # [2A]: by part code, for SEVERAL_DIGITS
+    option_count: I4  # [2A]
+    option_digit: I4  # [>= 3 * most entries of an event]
 
 
 class Probes(NamedTuple):
     """Probes of tables on their way; PENDING_MAX of each sort."""
 
-    direct_at: Any  # int64[]: item of table_direct
-    hash_key: Any  # int64[]
-    hash_at: Any  # int64[]: entry where the search starts
-    hash_table: Any  # int32[]
-    hash_combination: Any  # int64[]: which of the table's combinations; -1: any
+    direct_at: I8  # item of table_direct
+    hash_key: I8
+    hash_at: I8  # entry where the search starts
+    hash_table: I4
+    hash_combination: I8  # which of the table's combinations; -1: any
 
 
 class Places(NamedTuple):
     """Places of the blob on their way; PENDING_MAX."""
 
-    blob_at: Any  # int64[]
-    blob_probe: Any  # int64[]: pending hash probe that led there, -1: none
+    blob_at: I8
+    blob_probe: I8  # pending hash probe that led there, -1: none
 
 
 class Fronts(NamedTuple):
     """What fronts are looked at by, and the entries that passed one."""
 
-    least: Any  # uint64[A]: seven bits of the attribute's label in each byte; between events 0
-    most: Any  # uint64[A]: 128 less those in each byte; between events 128
-    row_at: Any  # int64[LATE_MAX + largest section]: word of the entry's row
-    target_at: Any  # int64[]: word of its target
-    head: Any  # int32[]: of its section
+    least: U8  # [A]: seven bits of the attribute's label in each byte; between events 0
+    most: U8  # [A]: 128 less those in each byte; between events 128
+    row_at: I8  # [LATE_MAX + largest section]: word of the entry's row
+    target_at: I8  # word of its target
+    head: I4  # of its section
 
 
 class Kept(NamedTuple):
     """Which entries of a section hold so far."""
 
-    survivor: Any  # int32[largest section, and a word of marks]: those that do
-    mark: Any  # uint8[largest section, up to a word]: 1 for those that do
-    mark_word: Any  # int64[]: the same memory
+    survivor: I4  # [largest section, and a word of marks]: those that do
+    mark: U1  # [largest section, up to a word]: 1 for those that do
+    mark_word: I8  # the same memory
 
 
 class Scratch(NamedTuple):
     """Memory of one kernel thread."""
 
-    facts: Any  # Facts
-    flag_pair: Any  # uint16[F]: the same memory as `Facts.flag`, both literals of a predicate at once
-    digits: Any  # Digits
-    cursor: Any  # int64[CURSOR_AND_EVENTS]
-    raised: Any  # int32[>= 2 * most entries of an event]: the points of two events, even and odd number
-    key: Any  # int64[PENDING_MAX]
-    probes: Any  # Probes
-    places: Any  # Places
-    kept: Any  # Kept
-    fronts: Any  # Fronts
-    row_stamp: Any  # int64[R]
-    program_stamp: Any  # int64[G]
+    facts: Facts
+    flag_pair: U2  # [F]: the same memory as `Facts.flag`, both literals of a predicate at once
+    digits: Digits
+    cursor: I8  # [CURSOR_AND_EVENTS]
+    raised: I4  # [>= 2 * most entries of an event]: the points of two events, even and odd number
+    key: I8  # [PENDING_MAX]
+    probes: Probes
+    places: Places
+    kept: Kept
+    fronts: Fronts
+    row_stamp: I8  # [R]
+    program_stamp: I8  # [G]

@@ -13,16 +13,18 @@ import numba
 import numpy as np
 from llvmlite import ir
 
+from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.scalars import Word, float64, int64, uint64
 
 WORD_BYTES = 8
 # Odd numbers without structure, for hashing by multiplication.
-MIX_A = np.uint64(0x9E3779B97F4A7C15)
-MIX_B = np.uint64(0xD6E8FEB86659FD93)
-_SHIFT = np.uint64(32)
-_BYTE = np.uint64(8)
-_LOW_BYTES = np.uint64(0x00FF00FF00FF00FF)
-_LOW_PAIRS = np.uint64(0x0000FFFF0000FFFF)
+MIX_A = uint64(0x9E3779B97F4A7C15)
+MIX_B = uint64(0xD6E8FEB86659FD93)
+_SHIFT = uint64(32)
+_BYTE = uint64(8)
+_LOW_BYTES = uint64(0x00FF00FF00FF00FF)
+_LOW_PAIRS = uint64(0x0000FFFF0000FFFF)
 
 _intrinsic: Any = numba.extending.intrinsic
 
@@ -44,10 +46,10 @@ def _load(typing_context: Any, data: Any, at: Any) -> Any:
     return numba.types.uint64(data, numba.types.int64), generate
 
 
-def _gather(data: Any, at: Any) -> Any:
-    word = np.uint64(0)
+def _gather(data: U1, at: int) -> Word:
+    word = uint64(0)
     for step in range(WORD_BYTES):
-        word |= np.uint64(data[at + step]) << (np.uint64(step) * np.uint64(8))
+        word |= uint64(data[at + step]) << (uint64(step) * uint64(8))
     return word
 
 
@@ -71,15 +73,15 @@ def _double(typing_context: Any, word: Any) -> Any:
     return numba.types.float64(numba.types.uint64), generate
 
 
-def _double_of(word: Any) -> Any:
-    return np.uint64(word).view(np.float64)
+def _double_of(word: Word) -> float:
+    return float64(np.uint64(word).view(np.float64))
 
 
-def _integer_of(word: Any) -> Any:
-    return np.uint64(word).view(np.int64)
+def _integer_of(word: Word) -> int:
+    return int64(np.uint64(word).view(np.int64))
 
 
-def _count_zeros(word: Any) -> Any:
+def _count_zeros(word: Word) -> int:
     return (int(word) & -int(word)).bit_length() - 1
 
 
@@ -90,19 +92,19 @@ if numba.config.DISABLE_JIT:  # type: ignore[attr-defined]
 else:
 
     @leaf
-    def integer_of(word: Any) -> Any:
+    def integer_of(word: Word) -> int:
         """Return the integer that has the bits of an uint64."""
-        return np.int64(word)
+        return int64(word)
 
     @leaf
-    def double_of(word: Any) -> Any:
+    def double_of(word: Word) -> float:
         """Return the double that has the bits of an uint64."""
-        return _double(np.uint64(word))
+        return _double(uint64(word))
 
     @leaf
-    def trailing_zeros(word: Any) -> Any:
+    def trailing_zeros(word: Word) -> int:
         """Return the number of zero bits below the lowest one of an uint64 that is not 0."""
-        return _trailing_zeros(np.uint64(word))
+        return _trailing_zeros(uint64(word))
 
 
 if numba.config.DISABLE_JIT or numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
@@ -110,38 +112,38 @@ if numba.config.DISABLE_JIT or numba.config.BOUNDSCHECK:  # type: ignore[attr-de
 else:
 
     @leaf
-    def load_word(data: Any, at: Any) -> Any:
+    def load_word(data: U1, at: int) -> Word:
         """Return eight bytes from `at` on as a little-endian number; all eight must exist."""
-        return _load(data, np.int64(at))
+        return _load(data, int64(at))
 
 
 @leaf
-def word_of(data: Any, start: Any, stop: Any) -> Any:
+def word_of(data: U1, start: int, stop: int) -> Word:
     """Return the word of ``data[start:stop]``."""
     size = stop - start
     if start + WORD_BYTES <= data.shape[0]:
         # Shifted in two steps, as by 64 bits is not defined: sizes differ, a branch would often go wrong.
-        half = np.uint64(4) * np.uint64(min(size, WORD_BYTES))
-        return load_word(data, start) & (((np.uint64(1) << half) << half) - np.uint64(1))
-    word = np.uint64(0)
+        half = uint64(4) * uint64(min(size, WORD_BYTES))
+        return load_word(data, start) & (((uint64(1) << half) << half) - uint64(1))
+    word = uint64(0)
     for step in range(min(size, WORD_BYTES)):
-        word |= np.uint64(data[start + step]) << (np.uint64(step) * _BYTE)
+        word |= uint64(data[start + step]) << (uint64(step) * _BYTE)
     return word
 
 
 @leaf
-def swapped(word: Any) -> Any:
+def swapped(word: Word) -> Word:
     """Return the word with its bytes in the other order: words so turned order as texts do."""
     word = ((word >> _BYTE) & _LOW_BYTES) | ((word & _LOW_BYTES) << _BYTE)
-    word = ((word >> np.uint64(16)) & _LOW_PAIRS) | ((word & _LOW_PAIRS) << np.uint64(16))
+    word = ((word >> uint64(16)) & _LOW_PAIRS) | ((word & _LOW_PAIRS) << uint64(16))
     return (word >> _SHIFT) | (word << _SHIFT)
 
 
 @leaf
-def hash_of(data: Any, start: Any, stop: Any, word: Any, seed: Any) -> Any:
+def hash_of(data: U1, start: int, stop: int, word: Word, seed: Word) -> Word:
     """Return the hash of ``data[start:stop]``, whose word is `word`."""
     size = stop - start
-    found = (word ^ seed ^ np.uint64(size)) * MIX_A
+    found = (word ^ seed ^ uint64(size)) * MIX_A
     found ^= found >> _SHIFT
     at = start + WORD_BYTES
     while at + WORD_BYTES <= stop:
@@ -155,7 +157,7 @@ def hash_of(data: Any, start: Any, stop: Any, word: Any, seed: Any) -> Any:
 
 
 @leaf
-def same_tails(a: Any, a_start: Any, b: Any, b_start: Any, size: Any) -> Any:
+def same_tails(a: U1, a_start: int, b: U1, b_start: int, size: int) -> bool:
     """Say whether two texts of one size and one word are equal."""
     if size <= WORD_BYTES:
         return True
@@ -169,7 +171,7 @@ def same_tails(a: Any, a_start: Any, b: Any, b_start: Any, size: Any) -> Any:
 
 
 @routine
-def utf8_class(data: Any, start: Any, stop: Any) -> Any:
+def utf8_class(data: U1, start: int, stop: int) -> int:
     """Return ASCII, MULTIBYTE or INVALID for ``data[start:stop]`` (no surrogates, shortest forms only)."""
     at = start
     found = ASCII

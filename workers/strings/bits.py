@@ -25,7 +25,8 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import Settled
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
-from pubsub_cluster.workers.strings.search import TextRows, TextSearch
+from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.strings.search import TextSearch
 
 _arrange_bits = Settled(kernels.arrange_bits)
 

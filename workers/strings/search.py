@@ -11,11 +11,10 @@ from __future__ import annotations
 import ipaddress
 import socket
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import TextTest, compile_text
 from pubsub_cluster.language.strings.needles import needles_of
@@ -26,6 +25,7 @@ from pubsub_cluster.workers.kernels._jit import OK, Settled
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.strings import bits as kernels
+from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.automata import MachineNeedles, build_machines, folding, told_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.like import encode_likes
@@ -38,25 +38,6 @@ TESTED_KEPT_BYTES_MAX = 16_384
 
 _PAIRS_MIN = 4_096
 _find_bits = Settled(kernels.find_bits)
-
-
-class TextRows(NamedTuple):
-    """Texts to look at, as kernels want them.
-
-    Attributes
-    ----------
-    event, group : int32[k]
-        Group -1: only as a text of any attribute.
-    start, stop : int64[k]
-        In `data`, in bytes.
-    data : uint8[]
-    """
-
-    event: I4
-    group: I4
-    start: I8
-    stop: I8
-    data: U1
 
 
 class _Group:

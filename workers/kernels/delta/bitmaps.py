@@ -11,19 +11,17 @@ read.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel
+from pubsub_cluster.workers.kernels.scalars import uint64
 
 WORD_BITS = 64
-NO_ONES = np.uint64(0)
-ALL_ONES = np.uint64(0xFFFF_FFFF_FFFF_FFFF)
+NO_ONES = uint64(0)
+ALL_ONES = uint64(0xFFFF_FFFF_FFFF_FFFF)
 
 
 @kernel
-def sort_by_slot(entries: Any, label_start: Any, slot_stop: Any, slot_event: Any) -> None:
+def sort_by_slot(entries: tuple[I4, I4, I4], label_start: I8, slot_stop: I8, slot_event: I4) -> None:
     """List the events of each label slot.
 
     ============  ====================================================================================  ===
@@ -48,7 +46,9 @@ def sort_by_slot(entries: Any, label_start: Any, slot_stop: Any, slot_event: Any
 
 
 @kernel
-def fill_bitmaps(intervals: Any, slot_stop: Any, slot_event: Any, bits: Any, bitmap: Any) -> None:
+def fill_bitmaps(
+    intervals: tuple[I4, I8, I8], slot_stop: I8, slot_event: I4, bits: tuple[I4, I4], bitmap: U8
+) -> None:
     """Fill the bitmap of every predicate.
 
     ===========  ===================================================================================  ======
@@ -60,22 +60,22 @@ def fill_bitmaps(intervals: Any, slot_stop: Any, slot_event: Any, bits: Any, bit
     ===========  ===================================================================================  ======
     """
     predicate, first, last = intervals
-    one = np.uint64(1)
+    one = uint64(1)
     for interval in range(predicate.shape[0]):
         if last[interval] < first[interval]:
             continue
         row = predicate[interval]
         for at in range(slot_stop[first[interval]], slot_stop[last[interval] + 1]):
             event = slot_event[at]
-            bitmap[row, event >> 6] |= one << np.uint64(event & 63)
+            bitmap[row, event >> 6] |= one << uint64(event & 63)
     bit_event, bit_predicate = bits
     for at in range(bit_event.shape[0]):
         event = bit_event[at]
-        bitmap[bit_predicate[at], event >> 6] |= one << np.uint64(event & 63)
+        bitmap[bit_predicate[at], event >> 6] |= one << uint64(event & 63)
 
 
 @kernel
-def row_bitmap(codes: Any, first: Any, stop: Any, bitmap: Any, stack: Any) -> Any:
+def row_bitmap(codes: I4, first: int, stop: int, bitmap: U8, stack: U8) -> bool:
     """Evaluate one row's program into ``stack[0]``; return whether any of its words may be set."""
     words = bitmap.shape[1]
     depth = 0
@@ -97,14 +97,20 @@ def row_bitmap(codes: Any, first: Any, stop: Any, bitmap: Any, stack: Any) -> An
                 else:
                     stack[depth, word] |= stack[operand, word]
         depth += 1
-    found = np.uint64(0)
+    found = uint64(0)
     for word in range(words):
         found |= stack[0, word]
-    return found != np.uint64(0)
+    return found != uint64(0)
 
 
 @kernel
-def match_rows(programs: Any, bounds: Any, bitmap: Any, stack: Any, out: Any) -> Any:
+def match_rows(
+    programs: tuple[I8, I4, I4],
+    bounds: tuple[int, int, int, int, int],
+    bitmap: U8,
+    stack: U8,
+    out: tuple[I4, I4],
+) -> tuple[int, int, int]:
     """Evaluate the rows of a delta part on one block of events.
 
     ========  ======================================================================================  ======
@@ -135,22 +141,24 @@ def match_rows(programs: Any, bounds: Any, bitmap: Any, stack: Any, out: Any) ->
         for word in range(words):
             left = stack[0, word]
             event = word * WORD_BITS
-            while left != np.uint64(0) and event < event_count:
-                if left & np.uint64(0xFF) == np.uint64(0):
-                    left >>= np.uint64(8)
+            while left != uint64(0) and event < event_count:
+                if left & uint64(0xFF) == uint64(0):
+                    left >>= uint64(8)
                     event += 8
                     continue
-                if left & np.uint64(1) != np.uint64(0):
+                if left & uint64(1) != uint64(0):
                     out_event[count] = first_event + event
                     out_row[count] = catalogue_row[row]
                     count += 1
-                left >>= np.uint64(1)
+                left >>= uint64(1)
                 event += 1
     return OK, catalogue_row.shape[0], count
 
 
 @kernel
-def merge_pairs(base: Any, row_catalogue: Any, pairs: Any, out_start: Any, out_row: Any) -> None:
+def merge_pairs(
+    base: tuple[I8, I4], row_catalogue: I4, pairs: tuple[I4, I4], out_start: I8, out_row: I4
+) -> None:
     """Merge the layout's rows, as catalogue rows, and the delta's pairs into one event-major list.
 
     =============  ==================================================================  ===

@@ -11,8 +11,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-import numpy as np
-
 from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
@@ -20,6 +18,7 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.delta.keyed_rows import RowSource
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+from pubsub_cluster.workers.kernels.scalars import int64
 
 BUCKETS = 256
 ROW_STEPS = 4
@@ -261,7 +260,7 @@ def match_directly(
             row = rows[at]
             if row >= row_stop or 0 < rules.rows.removed_version[row] <= version:
                 continue
-            clause, end = int(np.int64(clause_start[row])) >> 1, np.int64(clause_start[row + 1])
+            clause, end = int(int64(clause_start[row])) >> 1, int64(clause_start[row + 1])
             matches = is_exact = False
             while clause < end >> 1:
                 holds, is_assumed = evaluate_clause(

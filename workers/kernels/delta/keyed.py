@@ -6,10 +6,7 @@ clauses of a list are out at the intervals that stand in the list; only the othe
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ANY_CODE,
@@ -24,12 +21,16 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ClauseList,
     EventLabels,
     EventScope,
+    KeyedAccess,
+    KeyedFacts,
+    KeyedTables,
     Span,
     find_key,
     key_of,
 )
 from pubsub_cluster.workers.kernels.matching.check import label_passes
 from pubsub_cluster.workers.kernels.prefetch import prefetch
+from pubsub_cluster.workers.kernels.scalars import int32, int64
 from pubsub_cluster.workers.kernels.tables import PENDING_MAX, SEVERAL, Index
 
 LINE_ENTRIES = 8
@@ -38,18 +39,18 @@ AHEAD_LINES = 16
 
 
 @leaf
-def is_full(span: Any, entry_attribute: Any, attribute_count: Any) -> Any:
+def is_full(span: Span, entry_attribute: I4, attribute_count: int) -> bool:
     """Say whether the entries of `span` are one of each attribute."""
     if span.stop - span.first != attribute_count:
         return False
-    differ = np.int64(0)
+    differ = int64(0)
     for attribute in range(attribute_count):  # without a way out, so that many are compared at a time
-        differ |= np.int64(entry_attribute[Index(span.first + attribute)]) ^ attribute
+        differ |= int64(entry_attribute[Index(span.first + attribute)]) ^ attribute
     return differ == 0
 
 
 @leaf
-def write_event(span: Any, entries: Any, base: Any, code_shift: Any, facts: Any) -> Any:
+def write_event(span: Span, entries: tuple[I4, I4], base: int, code_shift: U1, facts: KeyedFacts) -> bool:
     """Write labels and codes of the entries of `span`; `base` is the first item of the event's half.
 
     Returns
@@ -58,14 +59,14 @@ def write_event(span: Any, entries: Any, base: Any, code_shift: Any, facts: Any)
         Whether every attribute has one value.
     """
     entry_attribute, entry_label = entries
-    attribute_count = np.int64(code_shift.shape[0])
+    attribute_count = int64(code_shift.shape[0])
     if is_full(span, entry_attribute, attribute_count):
         for number in range(attribute_count):
             label = entry_label[Index(span.first + number)]
             facts.label_of[Index(base + number)] = label
             facts.code_of[Index(base + number)] = label >> code_shift[Index(number)]
         return True
-    previous = np.int32(-1)
+    previous = int32(-1)
     is_single = True
     for entry in range(span.first, span.stop):
         attribute = entry_attribute[Index(entry)]
@@ -75,7 +76,7 @@ def write_event(span: Any, entries: Any, base: Any, code_shift: Any, facts: Any)
             if facts.label_of[Index(base + attribute)] != SEVERAL:
                 facts.several[Index(2 * (base + attribute))] = entry - 1
             facts.several[Index(2 * (base + attribute) + 1)] = entry + 1
-            label = np.int32(SEVERAL)
+            label = int32(SEVERAL)
             code = ANY_CODE
             is_single = False
         facts.label_of[Index(base + attribute)] = label
@@ -85,9 +86,9 @@ def write_event(span: Any, entries: Any, base: Any, code_shift: Any, facts: Any)
 
 
 @leaf
-def clear_event(span: Any, entry_attribute: Any, base: Any, facts: Any) -> None:
+def clear_event(span: Span, entry_attribute: I4, base: int, facts: KeyedFacts) -> None:
     """Undo `write_event`."""
-    attribute_count = np.int64(facts.label_of.shape[0] >> 1)
+    attribute_count = int64(facts.label_of.shape[0] >> 1)
     if attribute_count <= 2 * (span.stop - span.first):
         for attribute in range(attribute_count):
             facts.label_of[Index(base + attribute)] = 0
@@ -100,7 +101,7 @@ def clear_event(span: Any, entry_attribute: Any, base: Any, facts: Any) -> None:
 
 
 @leaf
-def is_inside(interval: Any, base: Any, code_of: Any) -> Any:
+def is_inside(interval: int, base: int, code_of: U1) -> bool:
     """Say whether the code of the event is in an interval."""
     code = code_of[Index(base + (interval >> (2 * CODE_BITS)))]
     # One comparison, of how far it is above the first code: which end fails would be unpredictable.
@@ -108,14 +109,14 @@ def is_inside(interval: Any, base: Any, code_of: Any) -> Any:
 
 
 @leaf
-def may_hold(interval: Any, base: Any, code_of: Any) -> Any:
+def may_hold(interval: int, base: int, code_of: U1) -> bool:
     """Say whether an interval may hold; there may be several values."""
     code = code_of[Index(base + (interval >> (2 * CODE_BITS)))]
     return is_inside(interval, base, code_of) | (code == ANY_CODE)
 
 
 @routine
-def literals_hold(clause: Any, tables: Any, base: Any, facts: Any, entry_label: Any) -> Any:
+def literals_hold(clause: int, tables: KeyedTables, base: int, facts: KeyedFacts, entry_label: I4) -> bool:
     """Say whether all literals of a clause hold for the event in scratch, but for those of its key."""
     test, set_start, set_label = tables.predicate_test, tables.set_start, tables.set_label
     for place in range(tables.clause_start[clause], tables.clause_start[clause + 1]):
@@ -135,12 +136,14 @@ def literals_hold(clause: Any, tables: Any, base: Any, facts: Any, entry_label: 
 
 
 @routine
-def check_clause(entry: Any, tables: Any, given: Any, moment: Any, out: Any) -> Any:
+def check_clause(
+    entry: int, tables: KeyedTables, given: EventLabels, moment: EventScope, out: tuple[I4, I4, int]
+) -> int:
     """Tell the row of the clause of an entry if it holds; as `check_list`."""
     base, facts, entry_label = given
     event, row_stop, version, stamp, removed_version = moment
     out_event, out_row, count = out
-    clause = np.int64(tables.entry_clause[entry])
+    clause = int64(tables.entry_clause[entry])
     if not literals_hold(clause, tables, base, facts, entry_label):  # as most: no word of a row is read
         return count
     row = tables.clause_row[clause]
@@ -158,7 +161,9 @@ def check_clause(entry: Any, tables: Any, given: Any, moment: Any, out: Any) -> 
 
 
 @leaf
-def check_list(clauses: Any, tables: Any, given: Any, moment: Any, out: Any) -> Any:
+def check_list(
+    clauses: ClauseList, tables: KeyedTables, given: EventLabels, moment: EventScope, out: tuple[I4, I4, int]
+) -> int:
     """Tell the rows of a list whose clauses hold for an event with one value per attribute.
 
     Parameters
@@ -183,30 +188,28 @@ def check_list(clauses: Any, tables: Any, given: Any, moment: Any, out: Any) -> 
     intervals, kept = tables.entry, facts.kept
     end = clauses.first + clauses.size
     for first in range(clauses.first, end, KEPT_MAX):
-        left = np.int64(0)
+        left = int64(0)
         for entry in range(first, min(first + KEPT_MAX, end)):
             kept[Index(left)] = entry  # without a branch: that one passes is unpredictable
-            left += (
-                1 if is_inside(np.int64(intervals[Index(ENTRY_WIDTH * entry)]), base, facts.code_of) else 0
-            )
+            left += 1 if is_inside(int64(intervals[Index(ENTRY_WIDTH * entry)]), base, facts.code_of) else 0
         for number in range(left):
-            passed = np.int64(kept[Index(number)])
-            if is_inside(np.int64(intervals[Index(ENTRY_WIDTH * passed + 1)]), base, facts.code_of):
+            passed = int64(kept[Index(number)])
+            if is_inside(int64(intervals[Index(ENTRY_WIDTH * passed + 1)]), base, facts.code_of):
                 count = check_clause(passed, tables, given, moment, (out_event, out_row, count))
     return count
 
 
 @leaf
-def find_list(first: Any, second: Any, tables: Any) -> Any:
+def find_list(first: int, second: int, tables: KeyedTables) -> ClauseList:
     """Return first entry and number of entries of the list of two label slots; 0, 0 for none."""
     found = tables.key[Index(find_key(key_of(first, second), tables.key) + 1)]
     if found < 0:
-        return ClauseList(np.int64(0), np.int64(0))
+        return ClauseList(int64(0), int64(0))
     return ClauseList(found >> COUNT_BITS, found & COUNT_MASK)
 
 
 @leaf
-def keep_list(clauses: Any, pending: Any, found: Any, entry: Any) -> Any:
+def keep_list(clauses: ClauseList, pending: I4, found: int, entry: U4) -> int:
     """Ask for a list and put it where it waits; return how many wait."""
     if clauses.size > 0:
         pending[Index(2 * found)] = clauses.first
@@ -219,7 +222,14 @@ def keep_list(clauses: Any, pending: Any, found: Any, entry: Any) -> Any:
 
 
 @leaf
-def find_lists(span: Any, attributes: Any, access: Any, tables: Any, half: Any, room: Any) -> Any:
+def find_lists(
+    span: Span,
+    attributes: tuple[I4, I4],
+    access: KeyedAccess,
+    tables: KeyedTables,
+    half: tuple[int, KeyedFacts],
+    room: int,
+) -> int:
     """Find the lists of an event with one value per attribute and few keys, and ask for them.
 
     Parameters
@@ -246,21 +256,21 @@ def find_lists(span: Any, attributes: Any, access: Any, tables: Any, half: Any, 
     by_hung = hung_attribute.shape[0] <= span.stop - span.first
     for number in range(hung_attribute.shape[0] if by_hung else span.stop - span.first):
         if by_hung:
-            attribute = np.int64(hung_attribute[Index(number)])
+            attribute = int64(hung_attribute[Index(number)])
         else:
-            attribute = np.int64(entry_attribute[Index(span.first + number)])
+            attribute = int64(entry_attribute[Index(span.first + number)])
         state = access.hung[Index(attribute)]
-        own = np.int64(facts.label_of[Index(base + attribute)])
+        own = int64(facts.label_of[Index(base + attribute)])
         if state == 0 or own == 0:
             continue
         slot = label_start[Index(attribute)] + own
         if state & HUNG_SINGLE:
-            clauses = find_list(slot, np.int64(ONE_LABEL), tables)
+            clauses = find_list(slot, int64(ONE_LABEL), tables)
             found = keep_list(clauses, facts.pending, found, tables.entry)
         if state & HUNG_PAIRS:
             for pair in range(access.pair_start[Index(attribute)], access.pair_start[Index(attribute + 1)]):
-                second = np.int64(access.pair_second[Index(pair)])
-                label = np.int64(facts.label_of[Index(base + second)])
+                second = int64(access.pair_second[Index(pair)])
+                label = int64(facts.label_of[Index(base + second)])
                 if label > 0:
                     clauses = find_list(slot, label_start[Index(second)] + label, tables)
                     found = keep_list(clauses, facts.pending, found, tables.entry)
@@ -269,32 +279,39 @@ def find_lists(span: Any, attributes: Any, access: Any, tables: Any, half: Any, 
 
 @routine
 def match_at_once(
-    span: Any, entry_attribute: Any, access: Any, tables: Any, given: Any, moment: Any, out: Any
-) -> Any:
+    span: Span,
+    entries: tuple[I4, I4],
+    access: KeyedAccess,
+    tables: KeyedTables,
+    given: EventLabels,
+    moment: EventScope,
+    out: tuple[I4, I4, int],
+) -> int:
     """Find and check the lists of any event, one after the other; as `find_lists` and `check_list`."""
     base, facts, entry_label = given
+    entry_attribute, _ = entries
     out_event, out_row, count = out
     for entry in range(span.first, span.stop):
-        attribute = np.int64(entry_attribute[entry])
+        attribute = int64(entry_attribute[entry])
         first = access.label_start[attribute] + entry_label[entry]
         start, stop = access.pair_start[attribute] - 1, access.pair_start[attribute + 1]
         for pair in range(start, stop):
-            second = np.int64(access.pair_second[pair]) if pair > start else np.int64(-1)
-            label = np.int64(facts.label_of[base + second]) if second >= 0 else np.int64(0)
-            options = Span(np.int64(0), np.int64(1))
+            second = int64(access.pair_second[pair]) if pair > start else int64(-1)
+            label = int64(facts.label_of[base + second]) if second >= 0 else int64(0)
+            options = Span(int64(0), int64(1))
             if label == SEVERAL:
                 options = Span(facts.several[2 * (base + second)], facts.several[2 * (base + second) + 1])
             elif label == 0 and second >= 0:
                 continue
             for option in range(options.first, options.stop):
-                other = np.int64(ONE_LABEL)
+                other = int64(ONE_LABEL)
                 if second >= 0:
-                    chosen = np.int64(entry_label[option]) if label == SEVERAL else label
+                    chosen = int64(entry_label[option]) if label == SEVERAL else label
                     other = access.label_start[second] + chosen
                 clauses = find_list(first, other, tables)
                 for at in range(clauses.first, clauses.first + clauses.size):
-                    one = np.int64(tables.entry[ENTRY_WIDTH * at])
-                    two = np.int64(tables.entry[ENTRY_WIDTH * at + 1])
+                    one = int64(tables.entry[ENTRY_WIDTH * at])
+                    two = int64(tables.entry[ENTRY_WIDTH * at + 1])
                     if may_hold(one, base, facts.code_of) and may_hold(two, base, facts.code_of):
                         count = check_clause(at, tables, given, moment, (out_event, out_row, count))
     return count
@@ -302,15 +319,15 @@ def match_at_once(
 
 @kernel
 def match_keyed(
-    tables: Any,
-    access: Any,
-    hung_attribute: Any,
-    facts: Any,
-    events: Any,
-    bounds: Any,
-    removed_version: Any,
-    out: Any,
-) -> Any:
+    tables: KeyedTables,
+    access: KeyedAccess,
+    hung_attribute: I4,
+    facts: KeyedFacts,
+    events: tuple[I8, I4, I4],
+    bounds: tuple[int, int, int, int, int],
+    removed_version: I8,
+    out: tuple[I4, I4],
+) -> tuple[int, int, int]:
     """Match events against the clauses.
 
     ===============  ======================================================================  ======
@@ -334,16 +351,16 @@ def match_keyed(
     entry_start, entry_attribute, entry_label = events
     out_event, out_row = out
     entries = entry_attribute, entry_label
-    half = np.int64(facts.label_of.shape[0] >> 1)
-    event_count = np.int64(entry_start.shape[0] - 1)
-    keys_more = np.int64(access.pair_second.shape[0])
-    late, late_stop = np.int64(-1), np.int64(0)
+    half = int64(facts.label_of.shape[0] >> 1)
+    event_count = int64(entry_start.shape[0] - 1)
+    keys_more = int64(access.pair_second.shape[0])
+    late, late_stop = int64(-1), int64(0)
     for event in range(first, event_count + 1):
-        turn = np.int64(event & 1)
-        span = Span(np.int64(0), np.int64(0))
-        is_plain, found = True, np.int64(0)
+        turn = int64(event & 1)
+        span = Span(int64(0), int64(0))
+        is_plain, found = True, int64(0)
         if event < event_count:
-            span = Span(np.int64(entry_start[event]), np.int64(entry_start[event + 1]))
+            span = Span(int64(entry_start[event]), int64(entry_start[event + 1]))
             is_plain = write_event(span, entries, turn * half, access.code_shift, facts)
             is_plain &= span.stop - span.first + keys_more <= PENDING_MAX
             if is_plain:
@@ -356,23 +373,21 @@ def match_keyed(
             moment = EventScope(late, row_stop, version, stamp + late, removed_version)
             for at in range((1 - turn) * PENDING_MAX, late_stop):
                 clauses = ClauseList(
-                    np.int64(facts.pending[Index(2 * at)]), np.int64(facts.pending[Index(2 * at + 1)])
+                    int64(facts.pending[Index(2 * at)]), int64(facts.pending[Index(2 * at + 1)])
                 )
                 count = check_list(clauses, tables, given, moment, (out_event, out_row, count))
             clear_event(Span(entry_start[late], entry_start[late + 1]), entry_attribute, base, facts)
             if count > out_event.shape[0]:
                 clear_event(span, entry_attribute, turn * half, facts)
                 return OVERFLOW, late, kept
-        late, late_stop = np.int64(event), found
+        late, late_stop = int64(event), found
         if not is_plain:
             kept = count
             given = EventLabels(turn * half, facts, entry_label)
-            moment = EventScope(np.int64(event), row_stop, version, stamp + event, removed_version)
-            count = match_at_once(
-                span, entry_attribute, access, tables, given, moment, (out_event, out_row, count)
-            )
+            moment = EventScope(int64(event), row_stop, version, stamp + event, removed_version)
+            count = match_at_once(span, entries, access, tables, given, moment, (out_event, out_row, count))
             clear_event(span, entry_attribute, turn * half, facts)
-            late = np.int64(-1)
+            late = int64(-1)
             if count > out_event.shape[0]:
-                return OVERFLOW, np.int64(event), kept
+                return OVERFLOW, int64(event), kept
     return OK, event_count, count

@@ -7,10 +7,9 @@ bits, nor one by order where lookups give all gaps the same label (`kernels.enco
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
@@ -23,50 +22,53 @@ from pubsub_cluster.shm.index.code_space import (
 )
 from pubsub_cluster.workers.kernels._jit import routine
 from pubsub_cluster.workers.kernels.delta.keyed_tables import NO_TEST, SET_LABELS, SET_LABELS_MAX, SETS
-from pubsub_cluster.workers.kernels.encoding.lookup import HASH, number_label, text_label
+from pubsub_cluster.workers.kernels.encoding.lookup import HASH, Lookup, number_label, text_label
+from pubsub_cluster.workers.kernels.scalars import float64, int64
 
 _EXISTS, _RANGE, _SET, _EXCEPT = (
     int(kind) for kind in (PredicateKind.EXISTS, PredicateKind.RANGE, PredicateKind.SET, PredicateKind.EXCEPT)
 )
 _BOOLEAN, _NUMBER = int(ValueKind.BOOLEAN), int(ValueKind.NUMBER)
-NO_LABEL = np.int64(-1)
+NO_LABEL = int64(-1)
 
 
 class PredicateSource(NamedTuple):
     """The catalogue's columns of predicates."""
 
-    predicate_kind: Any
-    predicate_attribute: Any
-    predicate_value_kind: Any
-    predicate_flags: Any
-    predicate_lo_whole: Any
-    predicate_lo_part: Any
-    predicate_hi_whole: Any
-    predicate_hi_part: Any
-    predicate_constant_start: Any
-    predicate_constant_count: Any
+    predicate_kind: I1
+    predicate_attribute: I4
+    predicate_value_kind: I1
+    predicate_flags: U1
+    predicate_lo_whole: I8
+    predicate_lo_part: F8
+    predicate_hi_whole: I8
+    predicate_hi_part: F8
+    predicate_constant_start: I8
+    predicate_constant_count: I4
 
 
 class ConstantSource(NamedTuple):
     """The catalogue's columns of constants."""
 
-    constant_kind: Any
-    constant_whole: Any
-    constant_part: Any
-    constant_size: Any
-    heap: Any
+    constant_kind: I1
+    constant_whole: I8
+    constant_part: F8
+    constant_size: I4
+    heap: U1
 
 
 class LabelSource(NamedTuple):
     """The labels of a generation."""
 
-    attribute_of: Any  # int32[]: by catalogue attribute, -1 for none
-    lookup: Any  # lookup.Lookup
-    label_start: Any  # int64[A+1]
+    attribute_of: I4  # by catalogue attribute, -1 for none
+    lookup: Lookup
+    label_start: I8  # [A+1]
 
 
 @routine
-def label_of_constant(kind: Any, key: Any, attribute: Any, constants: Any, lookup: Any) -> Any:
+def label_of_constant(
+    kind: int, key: tuple[int, float], attribute: int, constants: ConstantSource, lookup: Lookup
+) -> int:
     """Return the label of a constant, `NO_LABEL` if the generation does not know it.
 
     `key` is (whole, part) of a number or a boolean, or (first byte in the heap, size) of a text.
@@ -77,35 +79,43 @@ def label_of_constant(kind: Any, key: Any, attribute: Any, constants: Any, looku
     if kind == _NUMBER:
         label = number_label(lookup.numbers, attribute, whole, part)
         return label if (label - FIRST_NUMBER_LABEL) & 1 else NO_LABEL
-    label = text_label(lookup.texts, attribute, constants.heap, whole, whole + np.int64(part))
+    label = text_label(lookup.texts, attribute, constants.heap, whole, whole + int64(part))
     return label if (label - lookup.texts.text_base[attribute]) & 1 else NO_LABEL
 
 
 @routine
-def end_label(kind: Any, whole: Any, part: Any, attribute: Any, constants: Any, lookup: Any) -> Any:
+def end_label(
+    kind: int, whole: int, part: float, attribute: int, constants: ConstantSource, lookup: Lookup
+) -> int:
     """Return the label of one end of a range; as `label_of_constant`."""
     if kind != _BOOLEAN and kind != _NUMBER:
-        text = constants.constant_whole[whole], np.float64(constants.constant_size[whole])
+        text = constants.constant_whole[whole], float64(constants.constant_size[whole])
         return label_of_constant(kind, text, attribute, constants, lookup)
     return label_of_constant(kind, (whole, part), attribute, constants, lookup)
 
 
 @routine
-def kind_region(kind: Any, attribute: Any, labels: Any) -> Any:
+def kind_region(kind: int, attribute: int, labels: LabelSource) -> tuple[int, int]:
     """Return first and last label of the values of a kind."""
     if kind == _BOOLEAN:
-        return np.int64(FALSE_LABEL), np.int64(TRUE_LABEL)
+        return int64(FALSE_LABEL), int64(TRUE_LABEL)
     first_text = labels.lookup.texts.text_base[attribute]
     if kind == _NUMBER:
-        return np.int64(FIRST_NUMBER_LABEL), first_text - 1
+        return int64(FIRST_NUMBER_LABEL), first_text - 1
     return first_text, labels.label_start[attribute + 1] - labels.label_start[attribute] - 1
 
 
 @routine
-def range_test(predicate: Any, attribute: Any, predicates: Any, constants: Any, labels: Any) -> Any:
+def range_test(
+    predicate: int,
+    attribute: int,
+    predicates: PredicateSource,
+    constants: ConstantSource,
+    labels: LabelSource,
+) -> tuple[int, int, int]:
     """Return attribute, lo and hi of the test of a range."""
     kind = predicates.predicate_value_kind[predicate]
-    flags = np.int64(predicates.predicate_flags[predicate])
+    flags = int64(predicates.predicate_flags[predicate])
     first, last = kind_region(kind, attribute, labels)
     lo, hi = first, last
     if flags & HAS_LO:
@@ -130,14 +140,20 @@ def range_test(predicate: Any, attribute: Any, predicates: Any, constants: Any, 
 
 
 @routine
-def list_members(predicate: Any, attribute: Any, sources: Any, first: Any, set_label: Any) -> Any:
+def list_members(
+    predicate: int,
+    attribute: int,
+    sources: tuple[PredicateSource, ConstantSource, LabelSource],
+    first: int,
+    set_label: I4,
+) -> int:
     """Write the labels of a set's members, ascending, from ``set_label[first]`` on; return their end.
 
     `NO_LABEL` if one is not known or there are more than `SET_LABELS_MAX`.
     """
     predicates, constants, labels = sources
     start = predicates.predicate_constant_start[predicate]
-    count = np.int64(predicates.predicate_constant_count[predicate])
+    count = int64(predicates.predicate_constant_count[predicate])
     if count > SET_LABELS_MAX:
         return NO_LABEL
     for number in range(count):
@@ -145,7 +161,7 @@ def list_members(predicate: Any, attribute: Any, sources: Any, first: Any, set_l
         kind = constants.constant_kind[constant]
         part = constants.constant_part[constant]
         if kind != _BOOLEAN and kind != _NUMBER:
-            part = np.float64(constants.constant_size[constant])
+            part = float64(constants.constant_size[constant])
         key = constants.constant_whole[constant], part
         label = label_of_constant(kind, key, attribute, constants, labels.lookup)
         if label < 0:
@@ -159,7 +175,12 @@ def list_members(predicate: Any, attribute: Any, sources: Any, first: Any, set_l
 
 
 @routine
-def write_test(predicate: Any, sources: Any, to: Any, tables: Any) -> None:
+def write_test(
+    predicate: int,
+    sources: tuple[PredicateSource, ConstantSource, LabelSource],
+    to: int,
+    tables: tuple[I8, I4, I4, I4],
+) -> None:
     """Write the test of a catalogue predicate as number `to` of the tests.
 
     Parameters
@@ -174,16 +195,16 @@ def write_test(predicate: Any, sources: Any, to: Any, tables: Any) -> None:
     predicates, constants, labels = sources
     used, test, set_start, set_label = tables
     kind = predicates.predicate_kind[predicate]
-    named = np.int64(predicates.predicate_attribute[predicate])
+    named = int64(predicates.predicate_attribute[predicate])
     test[4 * to] = NO_TEST
     test[4 * to + 3] = -1
     if kind > _EXCEPT or named < 0 or named >= labels.attribute_of.shape[0]:
         return
-    attribute = np.int64(labels.attribute_of[named])
+    attribute = int64(labels.attribute_of[named])
     if attribute < 0:
         return
     last = labels.label_start[attribute + 1] - labels.label_start[attribute] - 1
-    lo, hi = np.int64(FALSE_LABEL), last
+    lo, hi = int64(FALSE_LABEL), last
     if kind == _RANGE:
         attribute, lo, hi = range_test(predicate, attribute, predicates, constants, labels)
     elif kind != _EXISTS:
@@ -194,9 +215,9 @@ def write_test(predicate: Any, sources: Any, to: Any, tables: Any) -> None:
         if kind == _EXCEPT:
             lo, hi = kind_region(predicates.predicate_value_kind[predicate], attribute, labels)
         elif stop > first:
-            lo, hi = np.int64(set_label[first]), np.int64(set_label[stop - 1])
+            lo, hi = int64(set_label[first]), int64(set_label[stop - 1])
         else:
-            hi = np.int64(0)
+            hi = int64(0)
         test[4 * to + 3] = 2 * used[SETS] + (1 if kind == _EXCEPT else 0)
         used[SETS] += 1
         used[SET_LABELS] = stop

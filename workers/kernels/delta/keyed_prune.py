@@ -5,10 +5,7 @@ Rows have been numbered, tested and given their keys when they were added; a cop
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.delta.keyed_rows import move_entry
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (
@@ -22,15 +19,17 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     LITERALS,
     LONGEST,
     PRUNED,
+    KeyedTables,
     find_key,
 )
+from pubsub_cluster.workers.kernels.scalars import int64
 
 
 @leaf
-def keep_clauses(old: Any, new: Any, moment: Any, number: Any) -> None:
+def keep_clauses(old: KeyedTables, new: KeyedTables, moment: tuple[I8, int], number: I4) -> None:
     """Copy the clauses of rows that are not removed; write their new numbers, -1 for the others."""
     removed_version, version = moment
-    kept, literals, pruned = np.int64(0), np.int64(0), np.int64(old.used[PRUNED])
+    kept, literals, pruned = int64(0), int64(0), int64(old.used[PRUNED])
     for clause in range(old.used[CLAUSES]):
         row = old.clause_row[clause]
         removed = removed_version[row]
@@ -52,11 +51,11 @@ def keep_clauses(old: Any, new: Any, moment: Any, number: Any) -> None:
 
 
 @leaf
-def keep_list(place: Any, old: Any, new: Any, number: Any) -> None:
+def keep_list(place: int, old: KeyedTables, new: KeyedTables, number: I4) -> None:
     """Copy what is left of the list of the key at `place`, if anything, and the key with it."""
     first, count = old.key[place + 1] >> COUNT_BITS, old.key[place + 1] & COUNT_MASK
-    begin = np.int64(new.used[ENTRIES])
-    kept = np.int64(0)
+    begin = int64(new.used[ENTRIES])
+    kept = int64(0)
     for entry in range(first, first + count):
         clause = number[old.entry_clause[entry]]
         if clause >= 0:
@@ -65,7 +64,7 @@ def keep_list(place: Any, old: Any, new: Any, number: Any) -> None:
             kept += 1
     if kept == 0:
         return
-    room = np.int64(LIST_ROOM_FIRST)
+    room = int64(LIST_ROOM_FIRST)
     while room < kept:  # a list is full when it has as many as a power of two (`keyed_rows.enter_clause`)
         room *= 2
     key = find_key(old.key[place], new.key)
@@ -76,7 +75,7 @@ def keep_list(place: Any, old: Any, new: Any, number: Any) -> None:
 
 
 @kernel
-def keep_live(old: Any, new: Any, removed_version: Any, version: Any, number: Any) -> None:
+def keep_live(old: KeyedTables, new: KeyedTables, removed_version: I8, version: int, number: I4) -> None:
     """Copy what is not removed at `version`.
 
     ===============  =========================================================================  ======

@@ -7,12 +7,16 @@ labels. A row that keys cannot hold is named in `left`.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import write_test
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import (
+    ConstantSource,
+    LabelSource,
+    PredicateSource,
+    write_test,
+)
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ANY_CODE,
     ATTRIBUTES_MAX,
@@ -37,24 +41,27 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     SET_LABELS,
     SET_LABELS_MAX,
     SETS,
+    KeyedAccess,
+    KeyedTables,
     Span,
     find_key,
     key_of,
     mix_key,
 )
+from pubsub_cluster.workers.kernels.scalars import float64, int64
 
 
 class RowSource(NamedTuple):
     """The catalogue's columns of rows and clauses."""
 
-    clause_start: Any
-    literal_start: Any
-    literal: Any
-    removed_version: Any
+    clause_start: U4
+    literal_start: U4
+    literal: I4
+    removed_version: I8
 
 
 @leaf
-def has_room(clause_count: Any, tables: Any) -> Any:
+def has_room(clause_count: int, tables: KeyedTables) -> bool:
     """Say whether a row with so many clauses fits, whatever is in it."""
     used = tables.used
     predicates = used[PREDICATES] + ROW_LITERALS_MAX
@@ -72,7 +79,7 @@ def has_room(clause_count: Any, tables: Any) -> Any:
 
 
 @leaf
-def find_predicate(predicate: Any, slots: Any, catalogue: Any) -> Any:
+def find_predicate(predicate: int, slots: I4, catalogue: I4) -> int:
     """Return the slot of a catalogue predicate, or the free one where it belongs."""
     mask = slots.shape[0] - 1
     at = mix_key(predicate) & mask
@@ -82,7 +89,9 @@ def find_predicate(predicate: Any, slots: Any, catalogue: Any) -> Any:
 
 
 @leaf
-def local_predicate(predicate: Any, sources: Any, tables: Any) -> Any:
+def local_predicate(
+    predicate: int, sources: tuple[PredicateSource, ConstantSource, LabelSource], tables: KeyedTables
+) -> int:
     """Return the number of a catalogue predicate here; at its first use its test is written."""
     slots, used = tables.predicate_slot, tables.used
     at = find_predicate(predicate, slots, tables.predicate_catalogue)
@@ -93,80 +102,80 @@ def local_predicate(predicate: Any, sources: Any, tables: Any) -> Any:
         written = used, tables.predicate_test, tables.set_start, tables.set_label
         write_test(predicate, sources, number, written)
         used[PREDICATES] = number + 1
-    return np.int64(slots[at])
+    return int64(slots[at])
 
 
 @leaf
-def is_point(literal: Any, test: Any) -> Any:
+def is_point(literal: int, test: I4) -> bool:
     """Say whether a literal is that an attribute has one label."""
     at = 4 * (literal >> 1)
     return (literal & 1) == 0 and test[at + 3] < 0 and test[at + 1] == test[at + 2]
 
 
 @leaf
-def share_of(literal: Any, test: Any, label_start: Any) -> Any:
+def share_of(literal: int, test: I4, label_start: I8) -> float:
     """Return what share of events is taken to have a label of an interval's."""
     at = 4 * (literal >> 1)
     attribute = test[at]
-    label_count = np.float64(label_start[attribute + 1] - label_start[attribute])
-    return np.float64(test[at + 2] - test[at + 1] + 1) / label_count
+    label_count = float64(label_start[attribute + 1] - label_start[attribute])
+    return float64(test[at + 2] - test[at + 1] + 1) / label_count
 
 
 @routine
-def choose_key(span: Any, tables: Any, access: Any, point_of: Any) -> Any:
+def choose_key(span: Span, tables: KeyedTables, access: KeyedAccess, point_of: I4) -> tuple[int, int, int]:
     """Return the key for the clause of the literals of `span`, and the one or two literals in it.
 
     `point_of` is int32[A], all -1 before and after. Literals are -1 where there is none.
     """
     first, stop = span
     literal, test, label_start = tables.literal, tables.predicate_test, access.label_start
-    best, one, two = np.float64(2.0), np.int64(-1), np.int64(-1)
+    best, one, two = float64(2.0), int64(-1), int64(-1)
     for at in range(first, stop):
-        mine = np.int64(literal[at])
+        mine = int64(literal[at])
         if is_point(mine, test):
             point_of[test[4 * (mine >> 1)]] = mine
             share = share_of(mine, test, label_start)
             if share < best:
                 best, one = share, mine
     if one < 0:
-        return np.int64(-1), one, two
+        return int64(-1), one, two
     for at in range(first, stop):
-        mine = np.int64(literal[at])
+        mine = int64(literal[at])
         if not is_point(mine, test):
             continue
         attribute = test[4 * (mine >> 1)]
         for pair in range(access.pair_start[attribute], access.pair_start[attribute + 1]):
-            other = np.int64(point_of[access.pair_second[pair]])
+            other = int64(point_of[access.pair_second[pair]])
             if other >= 0:
                 share = share_of(mine, test, label_start) * share_of(other, test, label_start)
                 if share < best:
                     best, one, two = share, mine, other
     for at in range(first, stop):
-        mine = np.int64(literal[at])
+        mine = int64(literal[at])
         if is_point(mine, test):
             point_of[test[4 * (mine >> 1)]] = -1
     key = slot_of(one, test, label_start)
     if two < 0:
         access.hung[test[4 * (one >> 1)]] |= HUNG_SINGLE
-        return key_of(key, np.int64(ONE_LABEL)), one, two
+        return key_of(key, int64(ONE_LABEL)), one, two
     return key_of(key, slot_of(two, test, label_start)), one, two
 
 
 @leaf
-def slot_of(literal: Any, test: Any, label_start: Any) -> Any:
+def slot_of(literal: int, test: I4, label_start: I8) -> int:
     """Return the label slot of a point."""
     at = 4 * (literal >> 1)
-    return np.int64(label_start[test[at]] + test[at + 1])
+    return int64(label_start[test[at]] + test[at + 1])
 
 
 @routine
-def narrowest(span: Any, but: Any, tables: Any, label_start: Any) -> Any:
+def narrowest(span: Span, but: int, tables: KeyedTables, label_start: I8) -> int:
     """Return the interval of `span`, other than the literal `but`, that lets fewest events pass, or -1."""
     first, stop = span
     test = tables.predicate_test
-    best, found = np.float64(2.0), np.int64(-1)
+    best, found = float64(2.0), int64(-1)
     for at in range(first, stop):
-        literal = np.int64(tables.literal[at])
+        literal = int64(tables.literal[at])
         tested = 4 * (literal >> 1)
         if (literal & 1) == 0 and literal != but and test[tested + 3] < 0 and test[tested] < ATTRIBUTES_MAX:
             share = share_of(literal, test, label_start)
@@ -176,22 +185,22 @@ def narrowest(span: Any, but: Any, tables: Any, label_start: Any) -> Any:
 
 
 @leaf
-def interval_of(literal: Any, test: Any, code_shift: Any) -> Any:
+def interval_of(literal: int, test: I4, code_shift: U1) -> int:
     """Return the interval of a literal, in codes; of -1 one that always holds.
 
     So does one of an attribute whose number does not fit: its clauses are looked up.
     """
-    attribute = np.int64(test[4 * (literal >> 1)]) if literal >= 0 else np.int64(ATTRIBUTES_MAX)
+    attribute = int64(test[4 * (literal >> 1)]) if literal >= 0 else int64(ATTRIBUTES_MAX)
     if attribute >= ATTRIBUTES_MAX:
-        return np.int64(ANY_CODE)
+        return int64(ANY_CODE)
     at = 4 * (literal >> 1)
-    shift = np.int64(code_shift[attribute])
-    lo, hi = np.int64(test[at + 1]) >> shift, np.int64(test[at + 2]) >> shift
+    shift = int64(code_shift[attribute])
+    lo, hi = int64(test[at + 1]) >> shift, int64(test[at + 2]) >> shift
     return attribute << (2 * CODE_BITS) | lo << CODE_BITS | ((hi - lo) & ANY_CODE)
 
 
 @leaf
-def move_entry(at: Any, old: Any, to: Any, new: Any) -> None:
+def move_entry(at: int, old: KeyedTables, to: int, new: KeyedTables) -> None:
     """Write entry `at` of some tables to `to` of others, or of the same."""
     for number in range(ENTRY_WIDTH):
         new.entry[ENTRY_WIDTH * to + number] = old.entry[ENTRY_WIDTH * at + number]
@@ -199,7 +208,9 @@ def move_entry(at: Any, old: Any, to: Any, new: Any) -> None:
 
 
 @routine
-def enter_clause(key: Any, intervals: Any, clause: Any, tables: Any, code_shift: Any) -> None:
+def enter_clause(
+    key: int, intervals: tuple[int, int], clause: int, tables: KeyedTables, code_shift: U1
+) -> None:
     """Append a clause to the list of its key; `intervals` are two literals, or -1."""
     used = tables.used
     at = find_key(key, tables.key)
@@ -208,10 +219,10 @@ def enter_clause(key: Any, intervals: Any, clause: Any, tables: Any, code_shift:
         used[KEYS] += 1
         used[ENTRIES] += LIST_ROOM_FIRST
         used[LONGEST] = max(used[LONGEST], LIST_ROOM_FIRST)
-    first = np.int64(tables.key[at + 1]) >> COUNT_BITS
-    count = np.int64(tables.key[at + 1]) - (first << COUNT_BITS)
+    first = int64(tables.key[at + 1]) >> COUNT_BITS
+    count = int64(tables.key[at + 1]) - (first << COUNT_BITS)
     if count >= LIST_ROOM_FIRST and count & (count - 1) == 0:  # the room is the next power of two
-        new = np.int64(used[ENTRIES])
+        new = int64(used[ENTRIES])
         for number in range(count):
             move_entry(first + number, tables, new + number, tables)
         first = new
@@ -226,7 +237,13 @@ def enter_clause(key: Any, intervals: Any, clause: Any, tables: Any, code_shift:
 
 
 @routine
-def list_clause(span: Any, literal: Any, sources: Any, tables: Any, first: Any) -> Any:
+def list_clause(
+    span: Span,
+    literal: I4,
+    sources: tuple[PredicateSource, ConstantSource, LabelSource],
+    tables: KeyedTables,
+    first: int,
+) -> int:
     """Write the literals of one catalogue clause from ``tables.literal[first]`` on.
 
     Returns
@@ -237,17 +254,17 @@ def list_clause(span: Any, literal: Any, sources: Any, tables: Any, first: Any) 
     start, stop = span
     to = first
     for at in range(start, stop):
-        code = np.int64(literal[at])
+        code = int64(literal[at])
         number = local_predicate(code >> 1, sources, tables)
         if tables.predicate_test[4 * number] == NO_TEST:
-            return np.int64(-1)
+            return int64(-1)
         tables.literal[to] = 2 * number + (code & 1)
         to += 1
     return to
 
 
 @routine
-def drop_literals(span: Any, one: Any, two: Any, literal: Any) -> Any:
+def drop_literals(span: Span, one: int, two: int, literal: I4) -> int:
     """Take the literals of a key out of those of `span`; return the new end."""
     first, stop = span
     to = first
@@ -259,17 +276,25 @@ def drop_literals(span: Any, one: Any, two: Any, literal: Any) -> Any:
 
 
 @routine
-def add_row(row: Any, clauses: Any, rows: Any, sources: Any, access: Any, tables: Any, point_of: Any) -> Any:
+def add_row(
+    row: int,
+    clauses: Span,
+    rows: RowSource,
+    sources: tuple[PredicateSource, ConstantSource, LabelSource],
+    access: KeyedAccess,
+    tables: KeyedTables,
+    point_of: I4,
+) -> bool:
     """Add one row with the catalogue clauses of `clauses`; say whether keys can hold it."""
     used = tables.used
     first_clause, first_literal = used[CLAUSES], used[LITERALS]
     to = first_literal
     for clause in range(clauses.first, clauses.stop):
-        span = Span(np.int64(rows.literal_start[clause]), np.int64(rows.literal_start[clause + 1]))
+        span = Span(int64(rows.literal_start[clause]), int64(rows.literal_start[clause + 1]))
         stop = list_clause(span, rows.literal, sources, tables, to)
         has_key = False
         for at in range(to, max(stop, to)):
-            has_key |= is_point(np.int64(tables.literal[at]), tables.predicate_test)
+            has_key |= is_point(int64(tables.literal[at]), tables.predicate_test)
         if not has_key:
             return False
         mine = first_clause + clause - clauses.first
@@ -280,10 +305,10 @@ def add_row(row: Any, clauses: Any, rows: Any, sources: Any, access: Any, tables
     stop_clause = first_clause + clauses.stop - clauses.first
     kept = first_literal
     for clause in range(first_clause, stop_clause):
-        span = Span(np.int64(tables.clause_start[clause]), np.int64(tables.clause_start[clause + 1]))
+        span = Span(int64(tables.clause_start[clause]), int64(tables.clause_start[clause + 1]))
         key, one, two = choose_key(span, tables, access, point_of)
         stop = drop_literals(span, one, two, tables.literal)
-        interval = narrowest(Span(span.first, stop), np.int64(-1), tables, access.label_start)
+        interval = narrowest(Span(span.first, stop), int64(-1), tables, access.label_start)
         second = narrowest(Span(span.first, stop), interval, tables, access.label_start)
         enter_clause(key, (interval, second), clause, tables, access.code_shift)
         tables.clause_row[clause] = row
@@ -298,7 +323,15 @@ def add_row(row: Any, clauses: Any, rows: Any, sources: Any, access: Any, tables
 
 
 @kernel
-def add_rows(span: Any, rows: Any, sources: Any, access: Any, tables: Any, point_of: Any, left: Any) -> Any:
+def add_rows(
+    span: tuple[int, int, int, int, int],
+    rows: RowSource,
+    sources: tuple[PredicateSource, ConstantSource, LabelSource],
+    access: KeyedAccess,
+    tables: KeyedTables,
+    point_of: I4,
+    left: I4,
+) -> tuple[int, int, int]:
     """Add catalogue rows that are not removed yet.
 
     ========  =============================================================================  ======
@@ -318,7 +351,7 @@ def add_rows(span: Any, rows: Any, sources: Any, access: Any, tables: Any, point
         OK, or OVERFLOW and the row to go on from; and how many rows are in `left`.
     """
     first, stop, shard_idx, shard_count, version = span
-    left_count = np.int64(0)
+    left_count = int64(0)
     for row in range(first, stop):
         if row % shard_count != shard_idx:
             continue
@@ -326,12 +359,12 @@ def add_rows(span: Any, rows: Any, sources: Any, access: Any, tables: Any, point
         if 0 < removed <= version:
             tables.used[PRUNED] = max(tables.used[PRUNED], removed)
             continue
-        end = np.int64(rows.clause_start[row + 1])
-        clauses = Span(np.int64(rows.clause_start[row]) >> 1, end >> 1)
+        end = int64(rows.clause_start[row + 1])
+        clauses = Span(int64(rows.clause_start[row]) >> 1, end >> 1)
         clause_count = clauses.stop - clauses.first
         if clause_count == 0:
             continue
-        literals = np.int64(rows.literal_start[clauses.stop]) - np.int64(rows.literal_start[clauses.first])
+        literals = int64(rows.literal_start[clauses.stop]) - int64(rows.literal_start[clauses.first])
         holds = (end & 1) == 0 and clause_count <= ROW_CLAUSES_MAX and literals <= ROW_LITERALS_MAX
         if holds:
             if not has_room(clause_count, tables):
@@ -345,16 +378,16 @@ def add_rows(span: Any, rows: Any, sources: Any, access: Any, tables: Any, point
 
 
 @kernel
-def rehash_predicates(tables: Any) -> None:
+def rehash_predicates(tables: KeyedTables) -> None:
     """Enter all predicates into `predicate_slot`, all -1."""
     for number in range(tables.used[PREDICATES]):
-        predicate = np.int64(tables.predicate_catalogue[number])
+        predicate = int64(tables.predicate_catalogue[number])
         at = find_predicate(predicate, tables.predicate_slot, tables.predicate_catalogue)
         tables.predicate_slot[at] = number
 
 
 @kernel
-def rehash_keys(key: Any, tables: Any) -> None:
+def rehash_keys(key: I8, tables: KeyedTables) -> None:
     """Enter all keys of the smaller hash into that of `tables`, where all places are free."""
     for old in range(0, key.shape[0], KEY_WIDTH):
         if key[old + 1] >= 0:

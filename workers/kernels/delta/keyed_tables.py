@@ -7,9 +7,9 @@ side in `entry`. Everything but the lists is appended; a list that is full moves
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.arrays import I4, I8, U1, U4
 from pubsub_cluster.shm.index import blob
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.tables import Index
@@ -55,30 +55,30 @@ mix_key = leaf(blob.mix_key)
 class KeyedTables(NamedTuple):
     """Clauses by key. Tests are as in `shm.index.code_space.LabelTests`."""
 
-    used: Any  # int64[USED_SIZE]
-    predicate_slot: Any  # int32[], a power of two: hash of catalogue predicates, -1: free
-    predicate_catalogue: Any  # int32[]
-    predicate_test: Any  # int32[4 * predicates]
-    set_start: Any  # int32[sets + 1]
-    set_label: Any  # int32[]
-    clause_row: Any  # int32[]: catalogue row
-    clause_first: Any  # int32[]: first clause of its row if that has several, else -1
-    clause_start: Any  # int32[clauses + 1]: its literals
-    stamp: Any  # int64[]: by first clause, the last event that was told the row
-    literal: Any  # int32[]: 2 * predicate + negated
-    key: Any  # int64[KEY_WIDTH * keys], a power of two: hash of keys with their lists
-    entry: Any  # uint32[ENTRY_WIDTH * entries]: intervals
-    entry_clause: Any  # int32[entries]
+    used: I8  # [USED_SIZE]
+    predicate_slot: I4  # a power of two: hash of catalogue predicates, -1: free
+    predicate_catalogue: I4
+    predicate_test: I4  # [4 * predicates]
+    set_start: I4  # [sets + 1]
+    set_label: I4
+    clause_row: I4  # catalogue row
+    clause_first: I4  # first clause of its row if that has several, else -1
+    clause_start: I4  # [clauses + 1]: its literals
+    stamp: I8  # by first clause, the last event that was told the row
+    literal: I4  # 2 * predicate + negated
+    key: I8  # [KEY_WIDTH * keys], a power of two: hash of keys with their lists
+    entry: U4  # [ENTRY_WIDTH * entries]: intervals
+    entry_clause: I4  # [entries]
 
 
 class KeyedAccess(NamedTuple):
     """Which keys an event has: pairs of attributes that hang off the first of them, and single attributes."""
 
-    label_start: Any  # int64[A+1]
-    pair_start: Any  # int32[A+1]
-    pair_second: Any  # int32[pairs]
-    hung: Any  # uint8[A]: HUNG_*
-    code_shift: Any  # uint8[A]: bits of a label that its code is without
+    label_start: I8  # [A+1]
+    pair_start: I4  # [A+1]
+    pair_second: I4  # [pairs]
+    hung: U1  # [A]: HUNG_*
+    code_shift: U1  # [A]: bits of a label that its code is without
 
 
 HUNG_PAIRS, HUNG_SINGLE = 1, 2
@@ -91,11 +91,11 @@ class KeyedFacts(NamedTuple):
     Between events all labels and codes are 0.
     """
 
-    label_of: Any  # int32[2 * A]
-    code_of: Any  # uint8[2 * A]
-    several: Any  # int64[4 * A]: first and last + 1 entry
-    kept: Any  # int64[KEPT_MAX]: where entries are that pass their first interval
-    pending: Any  # int32[2 * 2 * PENDING_MAX]: first entry and number of entries of lists to be checked
+    label_of: I4  # [2 * A]
+    code_of: U1  # [2 * A]
+    several: I8  # [4 * A]: first and last + 1 entry
+    kept: I8  # [KEPT_MAX]: where entries are that pass their first interval
+    pending: I4  # [2 * 2 * PENDING_MAX]: first entry and number of entries of lists to be checked
 
 
 class Span(NamedTuple):
@@ -131,13 +131,13 @@ class EventScope(NamedTuple):
 
 
 @leaf
-def key_of(first: Any, second: Any) -> Any:
+def key_of(first: int, second: int) -> int:
     """Return the key of two label slots."""
     return (first << 32) | second
 
 
 @leaf
-def find_key(key: Any, keys: Any) -> Any:
+def find_key(key: int, keys: I8) -> int:
     """Return where a key stands, or where it belongs: ``keys[at + 1]`` is its list, or -1."""
     mask = keys.shape[0] // KEY_WIDTH - 1
     place = mix_key(key) & mask

@@ -13,21 +13,21 @@ takes one line of each of many columns, which no hardware foresees.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (
     BYTE_LEAST,
     BYTE_MOST,
     DIRECT,
+    Lookup,
+    NumberLookup,
     number_label,
     text_label,
 )
 from pubsub_cluster.workers.kernels.parsing.entries import key_of_double
 from pubsub_cluster.workers.kernels.prefetch import prefetch
+from pubsub_cluster.workers.kernels.scalars import int8, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import double_of, integer_of, load_word
 
@@ -40,14 +40,14 @@ _BYTES = 8
 
 
 @leaf
-def load_integer(data: Any, at: Any, item: Any) -> Any:
+def load_integer(data: U1, at: int, item: int) -> int:
     """Return the integer of `item` bytes at `at`; eight bytes must exist."""
     beyond = 8 * (_BYTES - item)
-    return integer_of(load_word(data, at) << np.uint64(beyond)) >> beyond
+    return integer_of(load_word(data, at) << uint64(beyond)) >> beyond
 
 
 @leaf
-def ask_block(data: Any, columns: Any, first: Any) -> None:
+def ask_block(data: U1, columns: I8, first: int) -> None:
     """Ask for the numbers of the block of events that begins with `first`."""
     for at in range(columns.shape[0]):
         if columns[at, COLUMN_TYPE] != TEXTS:
@@ -58,7 +58,14 @@ def ask_block(data: Any, columns: Any, first: Any) -> None:
 
 
 @leaf
-def direct_labels(data: Any, values: Any, attribute: Any, numbers: Any, to: Any, label: Any) -> None:
+def direct_labels(
+    data: U1,
+    values: tuple[int, int],
+    attribute: int,
+    numbers: NumberLookup,
+    to: tuple[int, int, int],
+    label: I4,
+) -> None:
     """Find the labels of integers by table.
 
     `values` is (place in `data`, bytes of each), `to` is (first, stop, step) in `label`.
@@ -71,7 +78,7 @@ def direct_labels(data: Any, values: Any, attribute: Any, numbers: Any, to: Any,
     direct = numbers.direct_label
     if item == 1 and low <= BYTE_LEAST and high >= BYTE_MOST:  # nothing is beyond: half the time
         for place in range(first, stop, step):
-            value = np.int64(np.int8(data[Index(at)]))
+            value = int64(int8(data[Index(at)]))
             label[Index(place)] = direct[Index(table - low + value)]
             at += 1
         return
@@ -82,20 +89,27 @@ def direct_labels(data: Any, values: Any, attribute: Any, numbers: Any, to: Any,
 
 
 @leaf
-def column_labels(data: Any, column: Any, span: Any, lookup: Any, to: Any, label: Any) -> None:
+def column_labels(
+    data: U1,
+    column: tuple[int, int, int, int, int, int],
+    span: tuple[int, int],
+    lookup: Lookup,
+    to: tuple[int, int],
+    label: I4,
+) -> None:
     """Find the labels of the rows of `span` of one column; as `direct_labels`, `to` = (first, step)."""
     kind, attribute, valid, values, offsets, item = column
     first, stop = span
     place, step = to
     for row in range(first, stop):
         if valid != NO_BUFFER and data[valid + row] == 0:
-            found = np.int64(MISSING_LABEL)
+            found = int64(MISSING_LABEL)
         elif kind == TEXTS:
             start = values + integer_of(load_word(data, offsets + _BYTES * row))
             end = values + integer_of(load_word(data, offsets + _BYTES * (row + 1)))
             found = text_label(lookup.texts, attribute, data, start, end)
         elif kind == BOOLEANS:
-            found = np.int64(FALSE_LABEL + (1 if data[values + row] else 0))
+            found = int64(FALSE_LABEL + (1 if data[values + row] else 0))
         else:
             whole = load_integer(data, values + item * row, item)
             part = 0.0
@@ -107,7 +121,7 @@ def column_labels(data: Any, column: Any, span: Any, lookup: Any, to: Any, label
 
 
 @leaf
-def drop_gaps(first: Any, stop: Any, columns: Any, to: Any, entry_start: Any, out: Any) -> Any:
+def drop_gaps(first: int, stop: int, columns: I8, to: int, entry_start: I8, out: tuple[I4, I4]) -> int:
     """Close up the entries of the events `first` to `stop`, one per column from `to` on; return their end."""
     out_attribute, out_label = out
     at = to
@@ -124,7 +138,13 @@ def drop_gaps(first: Any, stop: Any, columns: Any, to: Any, entry_start: Any, ou
 
 @kernel
 def encode_columns(
-    data: Any, columns: Any, span: Any, has_gaps: Any, lookup: Any, entry_start: Any, out: Any
+    data: U1,
+    columns: I8,
+    span: tuple[int, int],
+    has_gaps: bool,
+    lookup: Lookup,
+    entry_start: I8,
+    out: tuple[I4, I4],
 ) -> None:
     """Find the labels of dense columns and gather them event by event.
 
@@ -141,12 +161,12 @@ def encode_columns(
     out           (attribute int32[c * n], label int32[c * n])                                   out
     ============  =============================================================================  ===
     """
-    width = np.int64(columns.shape[0])
-    to = np.int64(0)
+    width = int64(columns.shape[0])
+    to = int64(0)
     begin, until = span
     _, out_label = out
     for first in range(begin, until, BLOCK_EVENTS):
-        stop: Any = min(first + BLOCK_EVENTS, until)
+        stop = min(first + BLOCK_EVENTS, until)
         end = to + (stop - first) * width
         ask_block(data, columns, stop)
         for at in range(width):
@@ -165,7 +185,7 @@ def encode_columns(
 
 
 @kernel
-def has_nan(data: Any, columns: Any, event_count: Any) -> Any:
+def has_nan(data: U1, columns: I8, event_count: int) -> bool:
     """Say whether a float64 column of `columns`, as for `encode_columns`, has a value that is no number."""
     found = False
     for at in range(columns.shape[0]):

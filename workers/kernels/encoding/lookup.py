@@ -10,12 +10,12 @@ Which way is taken is decided by `workers.encoding.lookups`; labels are those of
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1, U8
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import (
     MIX_A,
@@ -41,46 +41,46 @@ _PART_SCALE = 2.0**53
 class NumberLookup(NamedTuple):
     """Number constants of A attributes and the tables to find them; positions are absolute, -1 for none."""
 
-    number_method: Any  # int8[A]
-    number_first: Any  # int64[A+1], the constants of an attribute
-    number_whole: Any  # int64[]
-    number_part: Any  # float64[]
-    number_low: Any  # int64[A], DIRECT: the integer of the first place, below all constants
-    number_table: Any  # int64[A+1], the part of `direct_label` or `number_slot`
-    direct_label: Any  # int32[]
-    number_slot: Any  # int32[]
-    seed: Any  # uint64
+    number_method: I1  # [A]
+    number_first: I8  # [A+1], the constants of an attribute
+    number_whole: I8
+    number_part: F8
+    number_low: I8  # [A], DIRECT: the integer of the first place, below all constants
+    number_table: I8  # [A+1], the part of `direct_label` or `number_slot`
+    direct_label: I4
+    number_slot: I4
+    seed: Word
 
 
 class TextLookup(NamedTuple):
     """As `NumberLookup`, for texts."""
 
-    text_method: Any  # int8[A]
-    text_first: Any  # int64[A+1]
-    text_base: Any  # int64[A], label of a text below all constants
-    text_offset: Any  # int64[]
-    text_bytes: Any  # uint8[]
-    text_prefix: Any  # uint64[]
-    text_table: Any  # int64[A+1], the part of `text_slot`, in slots
-    text_slot: Any  # int64[2S]: word, then size << 32 | constant, or -1: most texts need no more memory
-    seed: Any  # uint64
+    text_method: I1  # [A]
+    text_first: I8  # [A+1]
+    text_base: I8  # [A], label of a text below all constants
+    text_offset: I8
+    text_bytes: U1
+    text_prefix: U8
+    text_table: I8  # [A+1], the part of `text_slot`, in slots
+    text_slot: I8  # [2S]: word, then size << 32 | constant, or -1: most texts need no more memory
+    seed: Word
 
 
 class Lookup(NamedTuple):
     """Both."""
 
-    numbers: Any  # NumberLookup
-    texts: Any  # TextLookup
+    numbers: NumberLookup
+    texts: TextLookup
 
 
 @kernel
-def prefix_of(data: Any, start: Any, end: Any) -> Any:
+def prefix_of(data: U1, start: int, end: int) -> Word:
     """Return the first eight bytes of ``data[start:end]`` as a big-endian number, zero-padded."""
     return swapped(word_of(data, start, end))
 
 
 @leaf
-def compare_tails(a: Any, a_start: Any, a_end: Any, b: Any, b_start: Any, b_end: Any) -> Any:
+def compare_tails(a: U1, a_start: int, a_end: int, b: U1, b_start: int, b_end: int) -> int:
     """Compare two texts that agree in their prefixes by the bytes after them; return -1, 0 or 1."""
     a_size = a_end - a_start
     b_size = b_end - b_start
@@ -95,24 +95,24 @@ def compare_tails(a: Any, a_start: Any, a_end: Any, b: Any, b_start: Any, b_end:
 
 
 @leaf
-def _number_hash(whole: Any, part: Any, seed: Any) -> Any:
-    found = (np.uint64(whole) ^ seed) * MIX_A
+def _number_hash(whole: int, part: float, seed: Word) -> Word:
+    found = (uint64(whole) ^ seed) * MIX_A
     if -1.0 < part < 1.0:
-        found ^= np.uint64(np.int64(part * _PART_SCALE)) * MIX_B
-    return (found ^ (found >> np.uint64(32))) * MIX_A
+        found ^= uint64(int64(part * _PART_SCALE)) * MIX_B
+    return (found ^ (found >> uint64(32))) * MIX_A
 
 
 @leaf
-def direct_label(numbers: Any, attribute: Any, whole: Any) -> Any:
+def direct_label(numbers: NumberLookup, attribute: int, whole: int) -> int:
     """Return the label of an integer of a DIRECT attribute."""
     low = numbers.number_low[attribute]
     table = numbers.number_table[attribute]
     high = low + (numbers.number_table[attribute + 1] - table - 1)
-    return np.int64(numbers.direct_label[Index(table + (min(max(whole, low), high) - low))])
+    return int64(numbers.direct_label[Index(table + (min(max(whole, low), high) - low))])
 
 
 @leaf
-def number_label(numbers: Any, attribute: Any, whole: Any, part: Any) -> Any:
+def number_label(numbers: NumberLookup, attribute: int, whole: int, part: float) -> int:
     """Return the label of a number key."""
     first = numbers.number_first[attribute]
     stop = numbers.number_first[attribute + 1]
@@ -125,14 +125,14 @@ def number_label(numbers: Any, attribute: Any, whole: Any, part: Any) -> Any:
     if method == HASH:
         table = numbers.number_table[attribute]
         mask = numbers.number_table[attribute + 1] - table - 1
-        at = np.int64(_number_hash(whole, part, numbers.seed) >> np.uint64(33)) & mask
+        at = int64(_number_hash(whole, part, numbers.seed) >> uint64(33)) & mask
         found = numbers.number_slot[table + at]
         while found >= 0:
             if numbers.number_whole[found] == whole and numbers.number_part[found] == part:
-                return np.int64(FIRST_NUMBER_LABEL + 2 * (found - first) + 1)
+                return int64(FIRST_NUMBER_LABEL + 2 * (found - first) + 1)
             at = (at + 1) & mask
             found = numbers.number_slot[table + at]
-        return np.int64(FIRST_NUMBER_LABEL)
+        return int64(FIRST_NUMBER_LABEL)
     lo = first
     hi = stop
     while lo < hi:
@@ -142,20 +142,20 @@ def number_label(numbers: Any, attribute: Any, whole: Any, part: Any) -> Any:
             lo = mid + 1
         else:
             hi = mid
-    label = np.int64(FIRST_NUMBER_LABEL + 2 * (lo - first))
+    label = int64(FIRST_NUMBER_LABEL + 2 * (lo - first))
     if lo < stop and numbers.number_whole[lo] == whole and numbers.number_part[lo] == part:
         label += 1
     return label
 
 
 @leaf
-def hashed_text(texts: Any, attribute: Any, data: Any, start: Any, stop: Any) -> Any:
+def hashed_text(texts: TextLookup, attribute: int, data: U1, start: int, stop: int) -> int:
     """Return the constant that equals the text ``data[start:stop]`` of a HASH attribute, -1 for none."""
     size = stop - start
     word = word_of(data, start, stop)
     table = texts.text_table[attribute]
     mask = texts.text_table[attribute + 1] - table - 1
-    at = integer_of(hash_of(data, start, stop, word, texts.seed) >> np.uint64(33)) & mask
+    at = integer_of(hash_of(data, start, stop, word, texts.seed) >> uint64(33)) & mask
     known = texts.text_slot[Index(2 * (table + at) + 1)]
     while known >= 0:
         if texts.text_slot[Index(2 * (table + at))] == integer_of(word) and known >> SIZE_SHIFT == size:
@@ -166,17 +166,17 @@ def hashed_text(texts: Any, attribute: Any, data: Any, start: Any, stop: Any) ->
                 return constant
         at = (at + 1) & mask
         known = texts.text_slot[Index(2 * (table + at) + 1)]
-    return np.int64(NO_CONSTANT)
+    return int64(NO_CONSTANT)
 
 
 @leaf
-def text_label(texts: Any, attribute: Any, data: Any, start: Any, stop: Any) -> Any:
+def text_label(texts: TextLookup, attribute: int, data: U1, start: int, stop: int) -> int:
     """Return the label of the text ``data[start:stop]``."""
     first = texts.text_first[attribute]
     base = texts.text_base[attribute]
     if texts.text_method[attribute] == HASH:
         constant = hashed_text(texts, attribute, data, start, stop)
-        return np.int64(base + 2 * (constant - first) + 1) if constant >= 0 else np.int64(base)
+        return int64(base + 2 * (constant - first) + 1) if constant >= 0 else int64(base)
     prefix = swapped(word_of(data, start, stop))
     lo = first
     hi = texts.text_first[attribute + 1]
@@ -190,23 +190,23 @@ def text_label(texts: Any, attribute: Any, data: Any, start: Any, stop: Any) -> 
                 texts.text_bytes, texts.text_offset[mid], texts.text_offset[mid + 1], data, start, stop
             )
         if order == 0:
-            return np.int64(base + 2 * (mid - first) + 1)
+            return int64(base + 2 * (mid - first) + 1)
         if order < 0:
             lo = mid + 1
         else:
             hi = mid
-    return np.int64(base + 2 * (lo - first))
+    return int64(base + 2 * (lo - first))
 
 
 @kernel
-def fill_number_slots(attribute: Any, numbers: Any, slots: Any) -> Any:
+def fill_number_slots(attribute: int, numbers: NumberLookup, slots: I4) -> int:
     """Enter an attribute's number constants into its slots (int32, all -1); return the longest probe."""
     table = numbers.number_table[attribute]
     mask = numbers.number_table[attribute + 1] - table - 1
     longest = 0
     for constant in range(numbers.number_first[attribute], numbers.number_first[attribute + 1]):
         found = _number_hash(numbers.number_whole[constant], numbers.number_part[constant], numbers.seed)
-        at = np.int64(found >> np.uint64(33)) & mask
+        at = int64(found >> uint64(33)) & mask
         probes = 1
         while slots[table + at] >= 0:
             at = (at + 1) & mask
@@ -217,7 +217,7 @@ def fill_number_slots(attribute: Any, numbers: Any, slots: Any) -> Any:
 
 
 @kernel
-def fill_text_slots(attribute: Any, texts: Any, slots: Any) -> Any:
+def fill_text_slots(attribute: int, texts: TextLookup, slots: I8) -> int:
     """Enter an attribute's text constants into its slots (`text_slot`, all -1); return the longest probe."""
     table = texts.text_table[attribute]
     mask = texts.text_table[attribute + 1] - table - 1
@@ -226,7 +226,7 @@ def fill_text_slots(attribute: Any, texts: Any, slots: Any) -> Any:
         start, stop = texts.text_offset[constant], texts.text_offset[constant + 1]
         word = word_of(texts.text_bytes, start, stop)
         found = hash_of(texts.text_bytes, start, stop, word, texts.seed)
-        at = integer_of(found >> np.uint64(33)) & mask
+        at = integer_of(found >> uint64(33)) & mask
         probes = 1
         while slots[2 * (table + at) + 1] >= 0:
             at = (at + 1) & mask

@@ -7,19 +7,17 @@ away.
 
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.blob import LINE_WORDS
 from pubsub_cluster.workers.kernels._jit import kernel
-from pubsub_cluster.workers.kernels.matching.arguments import (
-    LiteralInputs,
-)
+from pubsub_cluster.workers.kernels.matching.arguments import LiteralInputs
 from pubsub_cluster.workers.kernels.matching.check import check_section
 from pubsub_cluster.workers.kernels.prefetch import prefetch
+from pubsub_cluster.workers.kernels.tables import Blobs, Facts, Kept, Tests
 
 
 @kernel
-def skip_tables(digit: Any, way_count: Any, table_part: Any, part_code: Any) -> Any:
+def skip_tables(digit: I4, way_count: int, table_part: I4, part_code: I4) -> int:
     """Look at every table of every event and find that its second attribute is missing.
 
     Parameters
@@ -41,8 +39,8 @@ def skip_tables(digit: Any, way_count: Any, table_part: Any, part_code: Any) -> 
 
 @kernel
 def probe_tables(
-    digit: Any, way_count: Any, table_part: Any, part_code: Any, multiplier: Any, area: Any, pending: Any
-) -> Any:
+    digit: I4, way_count: int, table_part: I4, part_code: I4, multiplier: I8, area: I4, pending: I8
+) -> int:
     """Compute the key of every table, ask for its place, then read all places; none is taken.
 
     Parameters
@@ -71,7 +69,7 @@ def probe_tables(
 
 
 @kernel
-def probe_cells(digit: Any, part_count: Any, multiplier: Any, area: Any, key: Any) -> Any:
+def probe_cells(digit: I4, part_count: int, multiplier: I8, area: I4, key: I8) -> int:
     """Compute the keys of all combinations of two neighbouring cells per part, ask for them, read them.
 
     Parameters
@@ -105,7 +103,7 @@ def probe_cells(digit: Any, part_count: Any, multiplier: Any, area: Any, key: An
 
 
 @kernel
-def visit_clusters(start: Any, blob: Any, flag: Any, group: Any) -> Any:
+def visit_clusters(start: I8, blob: I4, flag: U1, group: int) -> int:
     """Ask for `group` clusters, then read the header and the only literal of each.
 
     Parameters
@@ -126,7 +124,7 @@ def visit_clusters(start: Any, blob: Any, flag: Any, group: Any) -> Any:
 
 
 @kernel
-def check_columns(column_count: Any, blob: Any, flag: Any, survivor: Any) -> Any:
+def check_columns(column_count: int, blob: I4, flag: U1, survivor: I4) -> int:
     """Reduce all entries of one cluster by its columns, as `check.columns_hold` does.
 
     Parameters
@@ -152,7 +150,7 @@ def check_columns(column_count: Any, blob: Any, flag: Any, survivor: Any) -> Any
 
 
 @kernel
-def check_sections(start: Any, group: Any, blobs: Any, given: Any, kept: Any) -> Any:
+def check_sections(start: I8, group: int, blobs: Blobs, given: tuple[Tests, Facts, I4], kept: Kept) -> int:
     """Ask for `group` sections, then check each of them; return how many entries hold.
 
     Parameters

@@ -11,10 +11,7 @@ passes, and a negated literal when none does.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, U1
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
     FLAG_MASK,
@@ -32,16 +29,25 @@ from pubsub_cluster.shm.index.blob import (
     UNIFORM_SHIFT,
 )
 from pubsub_cluster.workers.kernels._jit import leaf, routine
-from pubsub_cluster.workers.kernels.matching.arguments import (
-    SectionShape,
-)
+from pubsub_cluster.workers.kernels.matching.arguments import LiteralInputs, SectionShape
 from pubsub_cluster.workers.kernels.matching.scatter import has_option, option_count_of, option_of
 from pubsub_cluster.workers.kernels.matching.uniform import any_inside, uniform_hold
-from pubsub_cluster.workers.kernels.tables import SEVERAL, Index
+from pubsub_cluster.workers.kernels.scalars import int64
+from pubsub_cluster.workers.kernels.tables import (
+    SEVERAL,
+    Blobs,
+    Digits,
+    Facts,
+    Index,
+    Kept,
+    Parts,
+    Programs,
+    Tests,
+)
 
 
 @leaf
-def label_passes(label: Any, test: Any, at: Any, set_start: Any, set_label: Any) -> Any:
+def label_passes(label: int, test: I4, at: int, set_start: I4, set_label: I4) -> bool:
     """Say whether one label passes the test at ``test[at:at + 4]``."""
     # No branch on either end alone: which one fails is unpredictable, that one does is not.
     inside = (label >= test[at + 1]) & (label <= test[at + 2])
@@ -62,7 +68,7 @@ def label_passes(label: Any, test: Any, at: Any, set_start: Any, set_label: Any)
 
 
 @leaf
-def literal_holds(literal: Any, tests: Any, facts: Any, entry_label: Any) -> Any:
+def literal_holds(literal: int, tests: Tests, facts: Facts, entry_label: I4) -> bool:
     """Say whether a literal holds for the event in scratch."""
     if literal < facts.flag.shape[0]:
         return facts.flag[Index(literal)] != 0
@@ -80,7 +86,7 @@ def literal_holds(literal: Any, tests: Any, facts: Any, entry_label: Any) -> Any
 
 
 @leaf
-def inside(code: Any, lo: Any, hi: Any, facts: Any, entry_label: Any) -> Any:
+def inside(code: int, lo: int, hi: int, facts: Facts, entry_label: I4) -> bool:
     """Say whether an interval holds; `code` is 2 * attribute + negated."""
     negated = (code & 1) == 1
     attribute = code >> 1
@@ -88,17 +94,19 @@ def inside(code: Any, lo: Any, hi: Any, facts: Any, entry_label: Any) -> Any:
     if label != SEVERAL:
         return ((lo <= label) & (label <= hi)) != negated
     first, stop = facts.several[2 * attribute], facts.several[2 * attribute + 1]
-    return any_inside(np.int64(lo), np.int64(hi), first, stop, entry_label) != negated
+    return any_inside(int64(lo), int64(hi), first, stop, entry_label) != negated
 
 
 @leaf
-def interval_holds(column: Any, entry: Any, is_narrow: Any, blobs: Any, facts: Any, entry_label: Any) -> Any:
+def interval_holds(
+    column: int, entry: int, is_narrow: bool, blobs: Blobs, facts: Facts, entry_label: I4
+) -> bool:
     """Say whether the interval of an entry holds, in the column at word `column` of the blob."""
     if is_narrow:
         half = Index(2 * column + 3 * entry)
         halves = blobs.half
         code, lo, hi = halves[half], halves[half + Index(1)], halves[half + Index(2)]
-        return inside(np.int64(code), np.int64(lo), np.int64(hi), facts, entry_label)
+        return inside(int64(code), int64(lo), int64(hi), facts, entry_label)
     at = Index(column + 3 * entry)
     words = blobs.word
     # Words as they are: cast to int64, the whole kernel comes out a tenth slower, also where it checks none.
@@ -106,15 +114,15 @@ def interval_holds(column: Any, entry: Any, is_narrow: Any, blobs: Any, facts: A
 
 
 @leaf
-def interval_words(entry_count: Any, is_narrow: Any) -> Any:
+def interval_words(entry_count: int, is_narrow: bool) -> int:
     """Return the words of an interval column."""
     return (3 * entry_count + 1) >> 1 if is_narrow else 3 * entry_count
 
 
 @routine
-def digits_match(at: Any, table: Any, combination: Any, blob: Any, parts: Any, digits: Any) -> Any:
+def digits_match(at: int, table: int, combination: int, blob: I4, parts: Parts, digits: Digits) -> bool:
     """Say whether the digits at ``blob[at]`` are those of a table's combination, or -1: of any."""
-    rest = np.int64(combination)
+    rest = int64(combination)
     for part in range(parts.table_part[table], parts.table_part[table + 1]):
         code = parts.part_code[part]
         digit = blob[at]
@@ -131,7 +139,7 @@ def digits_match(at: Any, table: Any, combination: Any, blob: Any, parts: Any, d
 
 
 @leaf
-def runs_hold(at: Any, run_count: Any, blob: Any, given: Any, survivor: Any) -> Any:
+def runs_hold(at: int, run_count: int, blob: I4, given: LiteralInputs, survivor: I4) -> int:
     """List the entries of the runs whose literal holds in `survivor`; return how many."""
     tests, facts, entry_label = given
     count = 0
@@ -147,7 +155,7 @@ def runs_hold(at: Any, run_count: Any, blob: Any, given: Any, survivor: Any) -> 
 
 
 @leaf
-def first_hold(shape: Any, at: Any, blobs: Any, given: Any, survivor: Any) -> Any:
+def first_hold(shape: SectionShape, at: int, blobs: Blobs, given: LiteralInputs, survivor: I4) -> int:
     """List the entries that pass the first column at ``blob[at]`` in `survivor`.
 
     Parameters
@@ -181,7 +189,9 @@ def first_hold(shape: Any, at: Any, blobs: Any, given: Any, survivor: Any) -> An
 
 
 @leaf
-def columns_hold(shape: Any, at: Any, first: Any, count: Any, blobs: Any, given: Any, survivor: Any) -> Any:
+def columns_hold(
+    shape: SectionShape, at: int, first: int, count: int, blobs: Blobs, given: LiteralInputs, survivor: I4
+) -> int:
     """Reduce `survivor` by the columns at ``blob[at]`` from number `first` on; return how many are left."""
     entry_count, flag_columns, interval_columns, test_columns, is_narrow = shape
     tests, facts, entry_label = given
@@ -219,7 +229,7 @@ def columns_hold(shape: Any, at: Any, first: Any, count: Any, blobs: Any, given:
 
 
 @leaf
-def check_section(start: Any, blobs: Any, given: Any, kept: Any) -> Any:
+def check_section(start: int, blobs: Blobs, given: LiteralInputs, kept: Kept) -> tuple[int, int]:
     """Check a section of any shape; list the entries that hold in `survivor`.
 
     Parameters
@@ -253,8 +263,8 @@ def check_section(start: Any, blobs: Any, given: Any, kept: Any) -> Any:
         at += 4
     if (head & HEAD_LABELS) != 0:
         at += 1 + blob[at]
-    count: Any = np.int64(0)
-    done: Any = np.int64(0)
+    count = int64(0)
+    done = int64(0)
     columns_at = at
     if (head & HEAD_RUNS) != 0:
         run_count = blob[at]
@@ -284,7 +294,7 @@ def check_section(start: Any, blobs: Any, given: Any, kept: Any) -> Any:
 
 
 @leaf
-def check_flags(start: Any, blob: Any, flag: Any, survivor: Any) -> Any:
+def check_flags(start: int, blob: I4, flag: U1, survivor: I4) -> tuple[int, int]:
     """Check a section with flag columns and nothing else; as `check_section`.
 
     No branch on a flag: whether it holds is unpredictable, and a wrong guess costs as much as ten entries.
@@ -294,11 +304,11 @@ def check_flags(start: Any, blob: Any, flag: Any, survivor: Any) -> Any:
     columns = (head >> FLAG_SHIFT) & FLAG_MASK
     at = start + 1
     targets = at + columns * n
-    count = np.int64(0)
+    count = int64(0)
     if columns == 0:
         for entry in range(n):
             survivor[Index(entry)] = entry
-        return np.int64(n), targets
+        return int64(n), targets
     for entry in range(n):
         survivor[Index(count)] = entry
         count += flag[Index(blob[Index(at + entry)])]
@@ -306,7 +316,7 @@ def check_flags(start: Any, blob: Any, flag: Any, survivor: Any) -> Any:
         if count == 0:
             break
         at += n
-        kept = np.int64(0)
+        kept = int64(0)
         for number in range(count):
             entry = survivor[Index(number)]
             survivor[Index(kept)] = entry
@@ -316,14 +326,14 @@ def check_flags(start: Any, blob: Any, flag: Any, survivor: Any) -> Any:
 
 
 @routine
-def program_holds(program: Any, programs: Any, given: Any) -> Any:
+def program_holds(program: int, programs: Programs, given: LiteralInputs) -> bool:
     """Run a Boolean program: its literals say step by step where to go on (`tuner.model.programs`)."""
     tests, facts, entry_label = given
-    first = np.int64(programs.program_start[program])
+    first = int64(programs.program_start[program])
     at = first
     while True:
         holds = literal_holds(programs.program_code[at], tests, facts, entry_label)
-        following = np.int64(programs.program_code[at + 1 if holds else at + 2])
+        following = int64(programs.program_code[at + 1 if holds else at + 2])
         if following < 0:
             return following == PROGRAM_HOLDS
         at = first + 3 * following

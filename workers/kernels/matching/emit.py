@@ -6,10 +6,7 @@ passed a front (`front`) are told once their own rows have been looked at.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, U1
 from pubsub_cluster.shm.index.blob import (
     BYTE_MAX,
     COLUMN_FIRST,
@@ -19,16 +16,25 @@ from pubsub_cluster.shm.index.blob import (
     MANY_CLAUSES,
 )
 from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.matching.arguments import Emitter, LiteralInputs
 from pubsub_cluster.workers.kernels.matching.check import program_holds
 from pubsub_cluster.workers.kernels.matching.prefilter import late_holds
 from pubsub_cluster.workers.kernels.matching.uniform import uniform_parts
-from pubsub_cluster.workers.kernels.tables import Index
+from pubsub_cluster.workers.kernels.scalars import int64, uint8
+from pubsub_cluster.workers.kernels.tables import Blobs, Fronts, Index, Kept
 
 
 @leaf
 def tell_rows(
-    found: Any, targets: Any, blob: Any, survivor: Any, telling: Any, given: Any, stamp: Any, out: Any
-) -> Any:
+    found: int,
+    targets: int,
+    blob: I4,
+    survivor: I4,
+    telling: Emitter,
+    given: LiteralInputs,
+    stamp: int,
+    out: tuple[I4, int],
+) -> int:
     """Append the rows of `found` survivors to `out` = (row int32[], count so far).
 
     `telling` are `row_many`, `row_stamp`, Programs, `program_stamp`, and from which `row_many` on a
@@ -63,7 +69,7 @@ def tell_rows(
 
 
 @leaf
-def tell_once(found: Any, targets: Any, blob: Any, survivor: Any, out: Any) -> Any:
+def tell_once(found: int, targets: int, blob: I4, survivor: I4, out: tuple[I4, int]) -> int:
     """Append the rows of `found` survivors, none of which can be told twice; as `tell_rows`."""
     out_row, count = out
     for at in range(min(found, out_row.shape[0] - count)):
@@ -72,7 +78,7 @@ def tell_once(found: Any, targets: Any, blob: Any, survivor: Any, out: Any) -> A
 
 
 @leaf
-def tell_few(start: Any, entry_count: Any, label: Any, blobs: Any, out: Any) -> Any:
+def tell_few(start: int, entry_count: int, label: int, blobs: Blobs, out: tuple[I4, int]) -> tuple[int, int]:
     """Append the rows of a small section with one uniform column whose attribute has one value.
 
     There is room for all; what is written beyond the new count does not matter.
@@ -96,15 +102,17 @@ def tell_few(start: Any, entry_count: Any, label: Any, blobs: Any, out: Any) -> 
     for at in range(data, data + entry_count):
         out_row[Index(count)] = blobs.word[Index(targets + at - data)]
         if is_wide:
-            first, last = np.int64(blobs.half[Index(at)]), np.int64(blobs.half[Index(at + step)])
+            first, last = int64(blobs.half[Index(at)]), int64(blobs.half[Index(at + step)])
         else:
-            first, last = np.int64(blobs.byte[Index(at)]), np.int64(blobs.byte[Index(at + step)])
+            first, last = int64(blobs.byte[Index(at)]), int64(blobs.byte[Index(at + step)])
         count += 1 if (first <= least) & (last <= greatest) else 0
     return count, targets
 
 
 @leaf
-def tell_flags(start: Any, shape: Any, blob: Any, flag: Any, out: Any) -> Any:
+def tell_flags(
+    start: int, shape: tuple[int, int], blob: I4, flag: U1, out: tuple[I4, int]
+) -> tuple[int, int]:
     """Append the rows of a section of at most four entries that has only flag columns; as `tell_few`.
 
     How many entries there are is unpredictable, so four are looked at: the last one again instead of more.
@@ -122,8 +130,8 @@ def tell_flags(start: Any, shape: Any, blob: Any, flag: Any, out: Any) -> Any:
     second = first + min(1, entry_count - 1)
     third = first + min(2, entry_count - 1)
     fourth = first + entry_count - 1
-    holds = np.uint8(1), np.uint8(entry_count > 1), np.uint8(entry_count > 2), np.uint8(entry_count > 3)
-    at = np.int64(0)
+    holds = uint8(1), uint8(entry_count > 1), uint8(entry_count > 2), uint8(entry_count > 3)
+    at = int64(0)
     for _ in range(columns):
         holds = (
             holds[0] & flag[Index(blob[Index(first + at)])],
@@ -140,22 +148,24 @@ def tell_flags(start: Any, shape: Any, blob: Any, flag: Any, out: Any) -> Any:
     count += holds[2]
     out_row[Index(count)] = blob[Index(fourth + at)]
     count += holds[3]
-    return np.int64(count), np.int64(first + at)
+    return int64(count), int64(first + at)
 
 
 @leaf
-def tell_column(start: Any, entry_count: Any, blob: Any, flag: Any, out: Any) -> Any:
+def tell_column(start: int, entry_count: int, blob: I4, flag: U1, out: tuple[I4, int]) -> tuple[int, int]:
     """Append the rows of a section with one flag column; as `tell_few`."""
     out_row, count = out
     targets = start + 1 + entry_count
     for at in range(start + 1, targets):
         out_row[Index(count)] = blob[Index(at + entry_count)]
         count += flag[Index(blob[Index(at)])]
-    return np.int64(count), np.int64(targets)
+    return int64(count), int64(targets)
 
 
 @leaf
-def tell_columns(start: Any, shape: Any, blob: Any, flag: Any, survivor: Any, out: Any) -> Any:
+def tell_columns(
+    start: int, shape: tuple[int, int], blob: I4, flag: U1, survivor: I4, out: tuple[I4, int]
+) -> tuple[int, int]:
     """Append the rows of a section with two flag columns or more; as `tell_flags`.
 
     Only survivors of a column look at the next one, and what passes the last one is told at once.
@@ -164,13 +174,13 @@ def tell_columns(start: Any, shape: Any, blob: Any, flag: Any, survivor: Any, ou
     out_row, count = out
     at = start + 1
     targets = at + columns * entry_count
-    kept = np.int64(0)
+    kept = int64(0)
     for entry in range(entry_count):
         survivor[Index(kept)] = entry
         kept += flag[Index(blob[Index(at + entry)])]
     for _ in range(2, columns):
         at += entry_count
-        left = np.int64(0)
+        left = int64(0)
         for number in range(kept):
             entry = survivor[Index(number)]
             survivor[Index(left)] = entry
@@ -181,11 +191,18 @@ def tell_columns(start: Any, shape: Any, blob: Any, flag: Any, survivor: Any, ou
         entry = survivor[Index(number)]
         out_row[Index(count)] = blob[Index(targets + entry)]
         count += flag[Index(blob[Index(at + entry)])]
-    return np.int64(count), np.int64(targets)
+    return int64(count), int64(targets)
 
 
 @routine
-def tell_late(late: Any, blobs: Any, telling: Any, given: Any, checking: Any, out: Any) -> Any:
+def tell_late(
+    late: int,
+    blobs: Blobs,
+    telling: Emitter,
+    given: LiteralInputs,
+    checking: tuple[Kept, Fronts],
+    out: tuple[I4, int, int],
+) -> int:
     """Append the rows of `late` entries that passed a front, where their own rows hold; as `check_places`."""
     out_row, count, stamp = out
     kept, fronts = checking
@@ -194,6 +211,6 @@ def tell_late(late: Any, blobs: Any, telling: Any, given: Any, checking: Any, ou
     for number in range(late):
         if late_holds(number, blobs, facts, entry_label, fronts):
             target = fronts.target_at[Index(number)]
-            one = np.int64(1)
+            one = int64(1)
             count = tell_rows(one, target, blobs.word, kept.survivor, telling, given, stamp, (out_row, count))
     return count

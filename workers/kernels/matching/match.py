@@ -12,10 +12,7 @@ evaluated once.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import (
     COLUMN_SHIFT,
     ENTRY_MASK,
@@ -70,6 +67,7 @@ from pubsub_cluster.workers.kernels.matching.scatter import (
     write_digits,
     write_labels,
 )
+from pubsub_cluster.workers.kernels.scalars import boolean, int32, int64, uint16
 from pubsub_cluster.workers.kernels.tables import (
     CURSOR_RAISED,
     CURSOR_SINGLE,
@@ -77,7 +75,20 @@ from pubsub_cluster.workers.kernels.tables import (
     PAIR_FAILS,
     PAIR_HOLDS,
     SEVERAL,
+    Blobs,
+    Digits,
+    EventTables,
+    Facts,
+    Fronts,
     Index,
+    Kept,
+    MatchTables,
+    Parts,
+    Places,
+    Points,
+    Probes,
+    Scratch,
+    Slices,
 )
 
 ONE_UNIFORM = HEAD_ONCE | 1 << UNIFORM_SHIFT
@@ -90,7 +101,7 @@ AHEAD = 8
 
 
 @leaf
-def is_closed(start: Any, probe: Any, blob: Any, parts: Any, probes: Any, digits: Any) -> Any:
+def is_closed(start: int, probe: int, blob: I4, parts: Parts, probes: Probes, digits: Digits) -> bool:
     """Say whether the section at `start` is for other digits than those of the probe that led there."""
     head = blob[start]
     if (head & HEAD_LABELS) == 0:
@@ -102,8 +113,15 @@ def is_closed(start: Any, probe: Any, blob: Any, parts: Any, probes: Any, digits
 
 @leaf
 def check_places(
-    pending: Any, blobs: Any, telling: Any, given: Any, probing: Any, places: Any, checking: Any, out: Any
-) -> Any:
+    pending: int,
+    blobs: Blobs,
+    telling: Emitter,
+    given: LiteralInputs,
+    probing: tuple[Parts, Digits, Probes],
+    places: Places,
+    checking: tuple[Kept, Fronts, bool],
+    out: tuple[I4, int, int],
+) -> int:
     """Check all pending places of the blob; as `tell_rows`, `out` = (row, count so far, stamp).
 
     `checking` are Kept, Fronts, and whether memory of fronts is asked for, beyond the first line.
@@ -113,7 +131,7 @@ def check_places(
     parts, digits, probes = probing
     blob, survivor, facts = blobs.word, kept.survivor, given.facts
     all_once = telling.once_from > MANY_CLAUSES and telling.programs.program_row.shape[0] == 0
-    late = np.int64(0)
+    late = int64(0)
     for number in range(pending):
         start = places.blob_at[Index(number)]
         if ask_fronts and number + AHEAD < pending:
@@ -128,23 +146,23 @@ def check_places(
                     late = before if is_closed(start, probe, blob, parts, probes, digits) else late
                 if late > LATE_MAX:
                     count = tell_late(late, blobs, telling, given, (kept, fronts), (out_row, count, stamp))
-                    late = np.int64(0)
+                    late = int64(0)
                 if (head & HEAD_MORE) == 0:
                     break
-                start = offsets.targets + np.int64(head & ENTRY_MASK)
+                start = offsets.targets + int64(head & ENTRY_MASK)
                 start += -start & (LINE_WORDS - 1)
                 continue
-            entry_count = np.int64(head & ENTRY_MASK)
-            found = np.int64(0)
-            label = np.int32(SEVERAL)
+            entry_count = int64(head & ENTRY_MASK)
+            found = int64(0)
+            label = int32(SEVERAL)
             is_once = all_once or (head & HEAD_ONCE) != 0
             is_few = is_once and entry_count <= min(FEW_ENTRIES, out_row.shape[0] - count - 4)
             if (head & ~(ENTRY_MASK | HEAD_MORE)) == ONE_UNIFORM:
                 label = facts.label_of[Index(blob[Index(start + 1)] >> COLUMN_SHIFT)]
             if label != SEVERAL and is_few:
-                count, targets = tell_few(start, entry_count, np.int64(label), blobs, (out_row, count))
+                count, targets = tell_few(start, entry_count, int64(label), blobs, (out_row, count))
             elif (head & HEAD_NOT_SIMPLE) == 0:
-                columns = np.int64(head >> FLAG_SHIFT) & FLAG_MASK
+                columns = int64(head >> FLAG_SHIFT) & FLAG_MASK
                 if is_few and entry_count <= 4:
                     shape = entry_count, columns
                     count, targets = tell_flags(start, shape, blob, facts.flag, (out_row, count))
@@ -159,7 +177,7 @@ def check_places(
                 found, targets = check_section(start, blobs, given, kept)
                 probe = places.blob_probe[Index(number)]
                 if found > 0 and is_closed(start, probe, blob, parts, probes, digits):
-                    found = np.int64(0)
+                    found = int64(0)
             if found > 0:
                 if is_once:
                     count = tell_once(found, targets, blob, survivor, (out_row, count))
@@ -175,7 +193,13 @@ def check_places(
 
 @leaf
 def begin_event(
-    event: Any, ahead: Any, tables: Any, entries: Any, raised: Any, digits: Any, cursor: Any
+    event: int,
+    ahead: int,
+    tables: tuple[Points, Slices, I4],
+    entries: EventEntries,
+    raised: I4,
+    digits: Digits,
+    cursor: I8,
 ) -> None:
     """Write the digits of an event into scratch, and what else the cursor and `Scratch.raised` tell of it.
 
@@ -202,7 +226,9 @@ def begin_event(
 
 
 @leaf
-def write_facts(event: Any, pair: Any, entries: Any, bits: Any, raising: Any, facts: Any) -> None:
+def write_facts(
+    event: int, pair: int, entries: EventEntries, bits: tuple[I8, I4], raising: FactWriter, facts: Facts
+) -> None:
     """Write flags of an event, and labels if need be (`pair` is PAIR_HOLDS), or clear them (PAIR_FAILS).
 
     `raising` are `attribute_point`, FlagLists, `has_labels`, `Scratch.raised`, `cursor`, `flag_pair`, and
@@ -229,14 +255,21 @@ def write_facts(event: Any, pair: Any, entries: Any, bits: Any, raising: Any, fa
 
 
 @leaf
-def once_from_of(is_single: Any, many_max: Any) -> Any:
+def once_from_of(is_single: int, many_max: int) -> int:
     """Return from which `row_many` on a row is told once; above all if no row needs it."""
     once_from = MANY_CLAUSES if is_single != 0 else MANY_KEYS
-    return np.int64(once_from if many_max >= once_from else MANY_CLAUSES + 1)
+    return int64(once_from if many_max >= once_from else MANY_CLAUSES + 1)
 
 
 @kernel
-def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: Any, out_start: Any) -> Any:
+def match_events(
+    tables: MatchTables,
+    events: EventTables,
+    scratch: Scratch,
+    start: tuple[int, int, bool, bool],
+    out_row: I4,
+    out_start: I8,
+) -> tuple[int, int]:
     """Match events from `first_event` on against the layout.
 
     ===========  ======================================================================  ======
@@ -280,15 +313,15 @@ def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: An
     asking = PrefetchLines(ask, not tables.has_fronts)
     checking = scratch.kept, scratch.fronts, ask and tables.has_fronts
     options = ProbeOptions(ask, all_mine)
-    count = np.int64(out_start[first_event])
-    event, ahead, stop = np.int64(first_event), np.int64(-1), np.int64(events.entry_start.shape[0] - 1)
-    probe_counts = np.int64(0), np.int64(0)
-    is_asked: Any = False
+    count = int64(out_start[first_event])
+    event, ahead, stop = int64(first_event), int64(-1), int64(events.entry_start.shape[0] - 1)
+    probe_counts = int64(0), int64(0)
+    is_asked = False
     # A literal would be a type of its own, for which all that takes it would be compiled once more.
-    tables_done: Any = np.bool_(False)
+    tables_done = boolean(False)
     is_new = True
     while event < stop:
-        is_checked, done, pending = is_asked, True, np.int64(0)
+        is_checked, done, pending = is_asked, True, int64(0)
         if is_asked:
             pending = resolve_probes(probe_counts, areas, slotted.blob, probes, places, asking)
             done = tables_done
@@ -306,7 +339,7 @@ def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: An
             probe_counts, tables_done = collect_probes(target, entries, keyed, probing, mine, options)
         if is_checked:
             if is_new:
-                write_facts(event, np.uint16(PAIR_HOLDS), entries, bits, raising, facts)
+                write_facts(event, uint16(PAIR_HOLDS), entries, bits, raising, facts)
             is_new = done
             once_from = once_from_of(cursor[CURSOR_SINGLE + (event & 1)], tables.many_max)
             telling = Emitter(
@@ -316,7 +349,7 @@ def match_events(tables: Any, events: Any, scratch: Any, start: Any, out_row: An
             given, closing = LiteralInputs(tables.tests, facts, entries.label), (tables.parts, digits, probes)
             count = check_places(pending, tables.blobs, telling, given, closing, places, checking, out)
             if done:
-                write_facts(event, np.uint16(PAIR_FAILS), entries, bits, raising, facts)
+                write_facts(event, uint16(PAIR_FAILS), entries, bits, raising, facts)
                 if count > out_row.shape[0]:
                     return OVERFLOW, event
                 event += 1

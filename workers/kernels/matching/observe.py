@@ -6,10 +6,7 @@ few events now and then, the benchmarks on many.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
     FLAG_MASK,
@@ -41,27 +38,28 @@ from pubsub_cluster.workers.kernels.matching.prefilter import front_parts
 from pubsub_cluster.workers.kernels.matching.probe import collect_probes, collect_slots, resolve_probes
 from pubsub_cluster.workers.kernels.matching.scatter import clear_digits, write_digits
 from pubsub_cluster.workers.kernels.matching.uniform import uniform_parts
-from pubsub_cluster.workers.kernels.tables import CURSOR_SIZE
+from pubsub_cluster.workers.kernels.scalars import boolean, int64
+from pubsub_cluster.workers.kernels.tables import CURSOR_SIZE, EventTables, MatchTables, Places, Scratch
 
 PROBES, PLACES, CANDIDATES = 0, 1, 2
 KINDS = 3
 
 
 @leaf
-def targets_of(start: Any, blob: Any) -> Any:
+def targets_of(start: int, blob: I4) -> int:
     """Return the word of the first target of a section (`shm.index.blob` has the form)."""
     head = blob[start]
     if head < 0:
         return front_parts(start, head, blob).targets
-    entry_count = np.int64(head & ENTRY_MASK)
-    flag_columns = np.int64((head >> FLAG_SHIFT) & FLAG_MASK)
-    uniform_columns = np.int64((head >> UNIFORM_SHIFT) & UNIFORM_MASK)
-    interval_columns = np.int64((head >> INTERVAL_SHIFT) & INTERVAL_MASK)
-    test_columns = np.int64((head >> TEST_SHIFT) & TEST_MASK)
-    at = np.int64(start) + 1
+    entry_count = int64(head & ENTRY_MASK)
+    flag_columns = int64((head >> FLAG_SHIFT) & FLAG_MASK)
+    uniform_columns = int64((head >> UNIFORM_SHIFT) & UNIFORM_MASK)
+    interval_columns = int64((head >> INTERVAL_SHIFT) & INTERVAL_MASK)
+    test_columns = int64((head >> TEST_SHIFT) & TEST_MASK)
+    at = int64(start) + 1
     if (head & HEAD_LONG) != 0:
-        flag_columns, uniform_columns = np.int64(blob[at]), np.int64(blob[at + 1])
-        interval_columns, test_columns = np.int64(blob[at + 2]), np.int64(blob[at + 3])
+        flag_columns, uniform_columns = int64(blob[at]), int64(blob[at + 1])
+        interval_columns, test_columns = int64(blob[at + 2]), int64(blob[at + 3])
         at += 4
     if (head & HEAD_LABELS) != 0:
         at += 1 + blob[at]
@@ -76,9 +74,9 @@ def targets_of(start: Any, blob: Any) -> Any:
 
 
 @routine
-def candidates_at(start: Any, blob: Any) -> Any:
+def candidates_at(start: int, blob: I4) -> int:
     """Return the entries of a place of the blob, over all its sections."""
-    total = np.int64(0)
+    total = int64(0)
     while True:
         head = blob[start]
         total += head & ENTRY_MASK
@@ -90,7 +88,7 @@ def candidates_at(start: Any, blob: Any) -> Any:
 
 
 @leaf
-def table_of_item(item: Any, direct_area: Any, direct_table: Any) -> Any:
+def table_of_item(item: int, direct_area: I8, direct_table: I4) -> int:
     """Return the table that an item of `table_direct` belongs to; areas are ascending."""
     lo = 0
     hi = direct_area.shape[0]
@@ -100,11 +98,11 @@ def table_of_item(item: Any, direct_area: Any, direct_table: Any) -> Any:
             lo = mid
         else:
             hi = mid
-    return np.int64(direct_table[lo])
+    return int64(direct_table[lo])
 
 
 @leaf
-def add_places(line: Any, first: Any, stop: Any, seen: Any, work: Any) -> None:
+def add_places(line: int, first: int, stop: int, seen: tuple[Places, I4], work: I8) -> None:
     """Add the pending places [first, stop) to line `line` of the counts."""
     places, blob = seen
     for number in range(first, stop):
@@ -114,7 +112,13 @@ def add_places(line: Any, first: Any, stop: Any, seen: Any, work: Any) -> None:
 
 @kernel
 def observe_events(
-    tables: Any, events: Any, scratch: Any, stop: Any, all_mine: Any, direct: Any, work: Any
+    tables: MatchTables,
+    events: EventTables,
+    scratch: Scratch,
+    stop: int,
+    all_mine: bool,
+    direct: tuple[I8, I4],
+    work: I8,
 ) -> None:
     """Add up what the first events of a batch take.
 
@@ -129,7 +133,7 @@ def observe_events(
                  of the slots
     ===========  ======================================================================  ======
     """
-    never = np.bool_(False)  # a literal would be a type of its own, as in `match_events`
+    never = boolean(False)  # a literal would be a type of its own, as in `match_events`
     how, asking = ProbeOptions(never, all_mine), PrefetchLines(never, never)
     slot_how = asking, all_mine
     direct_area, direct_table = direct
@@ -145,7 +149,7 @@ def observe_events(
     seen = places, blob
     for event in range(stop):
         clear_digits(event - 1, entries, tables.part_codes, digits.digit_of)
-        write_digits(event, points, tables.slices, entries, (scratch.raised, np.int64(0)), digits)
+        write_digits(event, points, tables.slices, entries, (scratch.raised, int64(0)), digits)
         for at in range(CURSOR_SIZE):
             cursor[at] = 0
         tables_done = never
@@ -159,17 +163,17 @@ def observe_events(
                 line = table_of_item(probes.direct_at[number], direct_area, direct_table)
                 work[line, PROBES] += 1
                 probes.direct_at[0] = probes.direct_at[number]
-                alone = np.int64(1), np.int64(0)
+                alone = int64(1), int64(0)
                 found = resolve_probes(alone, areas, blob, probes, places, asking)
-                add_places(line, np.int64(0), found, seen, work)
+                add_places(line, int64(0), found, seen, work)
             for number in range(hash_count):
-                line = np.int64(probes.hash_table[number])
+                line = int64(probes.hash_table[number])
                 work[line, PROBES] += 1
                 probes.hash_key[0], probes.hash_at[0] = probes.hash_key[number], probes.hash_at[number]
-                alone = np.int64(0), np.int64(1)
+                alone = int64(0), int64(1)
                 found = resolve_probes(alone, areas, blob, probes, places, asking)
-                add_places(line, np.int64(0), found, seen, work)
+                add_places(line, int64(0), found, seen, work)
         done = tables.slots.cluster_start.shape[0] == 0
         while not done:
-            pending, done = collect_slots(event, np.int64(0), slotted, events, cursor, places, mine, slot_how)
-            add_places(np.int64(slots), np.int64(0), pending, seen, work)
+            pending, done = collect_slots(event, int64(0), slotted, events, cursor, places, mine, slot_how)
+            add_places(int64(slots), int64(0), pending, seen, work)

@@ -7,10 +7,9 @@ together when all places have been seen: `Fronts` is that list, and what an even
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 
+from pubsub_cluster.language.arrays import I4, U1
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
@@ -23,12 +22,11 @@ from pubsub_cluster.shm.index.blob import (
     LINE_WORDS,
 )
 from pubsub_cluster.workers.kernels._jit import leaf
-from pubsub_cluster.workers.kernels.matching.arguments import (
-    PrefilterOffsets,
-)
+from pubsub_cluster.workers.kernels.matching.arguments import PrefilterOffsets
 from pubsub_cluster.workers.kernels.matching.check import inside
 from pubsub_cluster.workers.kernels.prefetch import prefetch
-from pubsub_cluster.workers.kernels.tables import Fronts, Index
+from pubsub_cluster.workers.kernels.scalars import int32, int64, uint64
+from pubsub_cluster.workers.kernels.tables import Blobs, Facts, Fronts, Index
 
 row_words = leaf(form.row_words)
 
@@ -38,13 +36,13 @@ LATE_MAX = 256
 ASKED_WORDS = 128
 """Of a front at most: the machine itself asks for what is read in turn."""
 
-ONES = np.uint64(form.FRONT_ONES)
-HALVES = np.uint64(form.FRONT_ONES * form.FRONT_HALF)
-ANY_LEAST, ANY_MOST = np.uint64(form.FRONT_ONES * (form.FRONT_HALF - 1)), HALVES
+ONES = uint64(form.FRONT_ONES)
+HALVES = uint64(form.FRONT_ONES * form.FRONT_HALF)
+ANY_LEAST, ANY_MOST = uint64(form.FRONT_ONES * (form.FRONT_HALF - 1)), HALVES
 """What several values, or unknown ones, are compared by: an entry that exists passes."""
 
-_CODE_BITS, _CODE_MASK = np.uint64(16), np.uint64(form.HALF_MAX)
-_NONE, _ONE, _SHIFT, _BYTES = np.uint64(0), np.uint64(1), np.uint64(7), np.uint64(255)
+_CODE_BITS, _CODE_MASK = uint64(16), uint64(form.HALF_MAX)
+_NONE, _ONE, _SHIFT, _BYTES = uint64(0), uint64(1), uint64(7), uint64(255)
 
 
 def fronts_for(attribute_count: int, section_max: int) -> Fronts:
@@ -55,24 +53,26 @@ def fronts_for(attribute_count: int, section_max: int) -> Fronts:
 
 
 @leaf
-def write_fronts(span: Any, entry_attribute: Any, entry_label: Any, label_shift: Any, fronts: Any) -> None:
+def write_fronts(
+    span: tuple[int, int], entry_attribute: I4, entry_label: I4, label_shift: U1, fronts: Fronts
+) -> None:
     """Write what the labels of the entries of `span` are compared by."""
     first, stop = span
-    previous = np.int32(-1)
+    previous = int32(-1)
     for entry in range(first, stop):
         attribute = entry_attribute[Index(entry)]
         if attribute == previous:
             fronts.least[Index(attribute)] = ANY_LEAST
             fronts.most[Index(attribute)] = ANY_MOST
         else:
-            label = ONES * np.uint64(entry_label[Index(entry)] >> label_shift[Index(attribute)])
+            label = ONES * uint64(entry_label[Index(entry)] >> label_shift[Index(attribute)])
             fronts.least[Index(attribute)] = label
             fronts.most[Index(attribute)] = HALVES - label
         previous = attribute
 
 
 @leaf
-def clear_fronts(span: Any, entry_attribute: Any, fronts: Any) -> None:
+def clear_fronts(span: tuple[int, int], entry_attribute: I4, fronts: Fronts) -> None:
     """Undo `write_fronts`."""
     first, stop = span
     for entry in range(first, stop):
@@ -82,11 +82,11 @@ def clear_fronts(span: Any, entry_attribute: Any, fronts: Any) -> None:
 
 
 @leaf
-def front_parts(start: Any, head: Any, blob: Any) -> Any:
+def front_parts(start: int, head: int, blob: I4) -> PrefilterOffsets:
     """Return the words of the front, of the first row and of the first target, and the words of a row."""
-    entry_count = np.int64(head & ENTRY_MASK)
-    words = row_words(np.int64((head >> INTERVAL_SHIFT) & INTERVAL_MASK))
-    at = np.int64(start) + 1
+    entry_count = int64(head & ENTRY_MASK)
+    words = row_words(int64((head >> INTERVAL_SHIFT) & INTERVAL_MASK))
+    at = int64(start) + 1
     if (head & HEAD_LABELS) != 0:
         at += 1 + blob[Index(at)]
     at += at & 1
@@ -95,25 +95,25 @@ def front_parts(start: Any, head: Any, blob: Any) -> Any:
 
 
 @leaf
-def ask_front(start: Any, blob: Any) -> None:
+def ask_front(start: int, blob: I4) -> None:
     """Ask for what follows the first line of a section: of a front all, up to a bound, else one line."""
     head = blob[Index(start)]
-    words = np.int64(2 * LINE_WORDS)
+    words = int64(2 * LINE_WORDS)
     if head < 0:
-        blocks = (np.int64(head & ENTRY_MASK) + (FRONT_ENTRIES - 1)) // FRONT_ENTRIES
-        words = min(2 + blocks * FRONT_WORDS, np.int64(ASKED_WORDS))
+        blocks = (int64(head & ENTRY_MASK) + (FRONT_ENTRIES - 1)) // FRONT_ENTRIES
+        words = min(2 + blocks * FRONT_WORDS, int64(ASKED_WORDS))
     for line in range(LINE_WORDS, words, LINE_WORDS):
         prefetch(blob, start + line)
 
 
 @leaf
-def list_late(parts: Any, head: Any, blobs: Any, fronts: Any, count: Any) -> Any:
+def list_late(parts: PrefilterOffsets, head: int, blobs: Blobs, fronts: Fronts, count: int) -> int:
     """Add the entries that pass a front to the `count` that are on their way; return how many there are.
 
     `parts` are as in `front_parts`.
     """
     at, rows, targets, words = parts
-    entry = np.int64(0)
+    entry = int64(0)
     for block in range(at >> 1, rows >> 1, FRONT_WORDS // 2):
         code = blobs.long[Index(block)]
         held = HALVES
@@ -127,7 +127,7 @@ def list_late(parts: Any, head: Any, blobs: Any, fronts: Any, count: Any) -> Any
             low = held & (~held + _ONE)
             held ^= low
             # Each byte below that of `low` counts one.
-            mine = entry + np.int64((((low >> _SHIFT) - _ONE) & ONES) % _BYTES)
+            mine = entry + int64((((low >> _SHIFT) - _ONE) & ONES) % _BYTES)
             row = rows + mine * words
             prefetch(blobs.word, row)
             fronts.row_at[Index(count)] = row
@@ -139,15 +139,15 @@ def list_late(parts: Any, head: Any, blobs: Any, fronts: Any, count: Any) -> Any
 
 
 @leaf
-def late_holds(number: Any, blobs: Any, facts: Any, entry_label: Any, fronts: Any) -> Any:
+def late_holds(number: int, blobs: Blobs, facts: Facts, entry_label: I4, fronts: Fronts) -> bool:
     """Say whether all intervals of a listed entry hold."""
     half = 2 * fronts.row_at[Index(number)]
-    columns = np.int64((fronts.head[Index(number)] >> INTERVAL_SHIFT) & INTERVAL_MASK)
+    columns = int64((fronts.head[Index(number)] >> INTERVAL_SHIFT) & INTERVAL_MASK)
     for at in range(half, half + 3 * columns, 3):
         code, lo, hi = (
-            np.int64(blobs.half[Index(at)]),
-            np.int64(blobs.half[Index(at + 1)]),
-            np.int64(blobs.half[Index(at + 2)]),
+            int64(blobs.half[Index(at)]),
+            int64(blobs.half[Index(at + 1)]),
+            int64(blobs.half[Index(at + 2)]),
         )
         if not inside(code, lo, hi, facts, entry_label):
             return False

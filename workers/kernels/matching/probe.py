@@ -12,16 +12,22 @@ its parts' options, or, where those outnumber its keys, its keys are gone throug
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.shm.index import blob
 from pubsub_cluster.shm.index.blob import LINE_WORDS, TABLE_DIRECT, TABLE_SAME_PREFIX
 from pubsub_cluster.workers.kernels._jit import leaf
+from pubsub_cluster.workers.kernels.matching.arguments import (
+    EventEntries,
+    KeyTables,
+    PrefetchLines,
+    ProbeOptions,
+    ProbeState,
+    SlotTables,
+)
 from pubsub_cluster.workers.kernels.matching.keys import combination_count, expand_keys, list_keys
 from pubsub_cluster.workers.kernels.matching.scatter import point_of
 from pubsub_cluster.workers.kernels.prefetch import prefetch
+from pubsub_cluster.workers.kernels.scalars import int32, int64
 from pubsub_cluster.workers.kernels.tables import (
     CURSOR_CLUSTER,
     CURSOR_COMBINATION,
@@ -31,7 +37,14 @@ from pubsub_cluster.workers.kernels.tables import (
     NO_DIGIT,
     PENDING_MAX,
     SEVERAL_DIGITS,
+    Areas,
+    EventTables,
     Index,
+    Parts,
+    Places,
+    Points,
+    Probes,
+    Slots,
 )
 
 mix_key = leaf(blob.mix_key)
@@ -39,31 +52,38 @@ partition_of = leaf(blob.partition_of)
 
 
 @leaf
-def prefix_of(table: Any, parts: Any, digit_of: Any) -> Any:
+def prefix_of(table: int, parts: Parts, digit_of: I4) -> tuple[int, int]:
     """Return the sum over all parts but the last, and `NO_DIGIT`, `SEVERAL_DIGITS` or 0 for one of each."""
-    key = np.int64(0)
-    state = np.int32(0)
+    key = int64(0)
+    state = int32(0)
     for part in range(parts.table_part[Index(table)], parts.table_part[Index(table + 1)] - 1):
         digit = digit_of[Index(parts.part_code[Index(part)])]
         if digit == NO_DIGIT:
-            return np.int64(0), np.int32(NO_DIGIT)
+            return int64(0), int32(NO_DIGIT)
         if digit == SEVERAL_DIGITS:
-            state = np.int32(SEVERAL_DIGITS)
+            state = int32(SEVERAL_DIGITS)
         key += digit * parts.part_multiplier[Index(part)]
     return key, state
 
 
 @leaf
-def mine_of(table: Any, mixed: Any, mine: Any) -> Any:
+def mine_of(table: int, mixed: int, mine: U1) -> int:
     """Return 1 where a key is of this shard, else 0: to count with.
 
     A branch on it would be foretold wrongly half of the time, which takes longer than the probe.
     """
-    return np.int64(mine[Index(partition_of(table, mixed, mine.shape[0]))])
+    return int64(mine[Index(partition_of(table, mixed, mine.shape[0]))])
 
 
 @leaf
-def add_probe(probe: Any, counts: Any, areas: Any, mine: Any, probes: Any, how: Any) -> Any:
+def add_probe(
+    probe: tuple[int, int, int, int],
+    counts: tuple[int, int],
+    areas: Areas,
+    mine: U1,
+    probes: Probes,
+    how: ProbeOptions,
+) -> tuple[int, int]:
     """Add one probe to the pending ones unless it is of another shard.
 
     Parameters
@@ -95,14 +115,14 @@ def add_probe(probe: Any, counts: Any, areas: Any, mine: Any, probes: Any, how: 
     probes.hash_at[Index(hash_count)] = at
     probes.hash_table[Index(hash_count)] = table
     probes.hash_combination[Index(hash_count)] = combination
-    one = np.int64(1) if all_mine else mine_of(table, mix_key(key), mine)
+    one = int64(1) if all_mine else mine_of(table, mix_key(key), mine)
     if ask:
         prefetch(areas.table_hash, 2 * at * one)
     return direct_count, hash_count + one
 
 
 @leaf
-def add_direct(table: Any, found: Any, count: Any, areas: Any, key: Any, probes: Any, ask: Any) -> Any:
+def add_direct(table: int, found: int, count: int, areas: Areas, key: I8, probes: Probes, ask: bool) -> int:
     """Add the first keys of `key` to the `count` pending direct probes, whatever shard they are of."""
     area = areas.table_area[Index(table)]
     for number in range(found):
@@ -114,7 +134,7 @@ def add_direct(table: Any, found: Any, count: Any, areas: Any, key: Any, probes:
 
 
 @leaf
-def is_missing(attribute: Any, digit_of: Any) -> Any:
+def is_missing(attribute: int, digit_of: I4) -> bool:
     """Say whether an event has no digit of an attribute that tables hang off."""
     code = 2 * attribute
     return (digit_of[Index(code)] & digit_of[Index(code + 1)]) == NO_DIGIT
@@ -122,8 +142,14 @@ def is_missing(attribute: Any, digit_of: Any) -> Any:
 
 @leaf
 def collect_combinations(
-    table_mode: Any, counts: Any, done: Any, keyed: Any, probing: Any, mine: Any, how: Any
-) -> Any:
+    table_mode: tuple[int, int],
+    counts: tuple[int, int],
+    done: int,
+    keyed: KeyTables,
+    probing: ProbeState,
+    mine: U1,
+    how: ProbeOptions,
+) -> tuple[tuple[int, int], int, bool]:
     """Add the probes of a table of whose parts an event has several digits; as `collect_probes`.
 
     Parameters
@@ -146,7 +172,7 @@ def collect_combinations(
     total = combination_count(table, parts, digits)
     if total > room and (total <= PENDING_MAX or room == 0):
         return (direct_count, hash_count), done, False
-    first = np.int64(0)
+    first = int64(0)
     found = total
     if total <= PENDING_MAX:
         expand_keys(table, parts, digits, scratch_key)
@@ -155,7 +181,7 @@ def collect_combinations(
         found, first, done = list_keys(table, span, parts, areas, attribute_point, digits, scratch_key)
     if how.all_mine and (mode & TABLE_DIRECT) != 0:
         direct_count = add_direct(table, found, direct_count, areas, scratch_key, probes, how.prefetch)
-        found = np.int64(0)
+        found = int64(0)
     for at in range(found):
         combination = first + at if first >= 0 else first
         direct_count, hash_count = add_probe(
@@ -170,7 +196,9 @@ def collect_combinations(
 
 
 @leaf
-def collect_probes(event: Any, entries: Any, keyed: Any, probing: Any, mine: Any, how: Any) -> Any:
+def collect_probes(
+    event: int, entries: EventEntries, keyed: KeyTables, probing: ProbeState, mine: U1, how: ProbeOptions
+) -> tuple[tuple[int, int], bool]:
     """Add probes of an event from `cursor` on until there are no more or no more room.
 
     Parameters
@@ -193,28 +221,28 @@ def collect_probes(event: Any, entries: Any, keyed: Any, probing: Any, mine: Any
     parts, areas, attribute_table, table_attribute, _ = keyed
     digits, probes, _, cursor, is_done = probing
     entry_start, entry_attribute, _ = entries
-    start = np.int64(cursor[CURSOR_TABLE])
-    done = np.int64(cursor[CURSOR_COMBINATION])
-    direct_count = np.int64(0)
-    hash_count = np.int64(0)
+    start = int64(cursor[CURSOR_TABLE])
+    done = int64(cursor[CURSOR_COMBINATION])
+    direct_count = int64(0)
+    hash_count = int64(0)
     # Whichever is shorter: the attributes that tables hang off, or those of the event.
     first_entry = entry_start[event]
-    count = np.int64(entry_start[event + 1] - first_entry)
+    count = int64(entry_start[event + 1] - first_entry)
     by_table = table_attribute.shape[0] <= count
     if by_table:
-        count = np.int64(table_attribute.shape[0])
+        count = int64(table_attribute.shape[0])
     if is_done:
-        count = np.int64(0)
+        count = int64(0)
     for number in range(cursor[CURSOR_ENTRY], count):
         attribute = (
             table_attribute[Index(number)] if by_table else entry_attribute[Index(first_entry + number)]
         )
         if by_table and is_missing(attribute, digits.digit_of):
             continue
-        table = max(start, np.int64(attribute_table[Index(attribute)]))
-        stop = np.int64(attribute_table[Index(attribute + 1)])
-        prefix = np.int64(0)
-        state = np.int32(NO_DIGIT)
+        table = max(start, int64(attribute_table[Index(attribute)]))
+        stop = int64(attribute_table[Index(attribute + 1)])
+        prefix = int64(0)
+        state = int32(NO_DIGIT)
         is_known = False
         while table < stop:
             mode = areas.table_mode[Index(table)]
@@ -227,7 +255,7 @@ def collect_probes(event: Any, entries: Any, keyed: Any, probing: Any, mine: Any
             if (state | digit) >= 0 and room > 0:
                 key = prefix + digit * parts.part_multiplier[part] - parts.table_offset[Index(table)]
                 direct_count, hash_count = add_probe(
-                    (table, mode, key, np.int64(0)), (direct_count, hash_count), areas, mine, probes, how
+                    (table, mode, key, int64(0)), (direct_count, hash_count), areas, mine, probes, how
                 )
                 table += 1
                 continue
@@ -250,7 +278,9 @@ def collect_probes(event: Any, entries: Any, keyed: Any, probing: Any, mine: Any
 
 
 @leaf
-def add_blob(position: Any, probe: Any, count: Any, blob_words: Any, places: Any, ask: Any) -> Any:
+def add_blob(
+    position: int, probe: int, count: int, blob_words: I4, places: Places, ask: PrefetchLines
+) -> int:
     """Add a place of the blob to the pending ones; `ask`: for its first line, and for the second one."""
     places.blob_at[Index(count)] = position
     places.blob_probe[Index(count)] = probe
@@ -262,21 +292,23 @@ def add_blob(position: Any, probe: Any, count: Any, blob_words: Any, places: Any
 
 
 @leaf
-def resolve_probes(counts: Any, areas: Any, blob_words: Any, probes: Any, places: Any, ask: Any) -> Any:
+def resolve_probes(
+    counts: tuple[int, int], areas: Areas, blob_words: I4, probes: Probes, places: Places, ask: PrefetchLines
+) -> int:
     """Read the places of pending probes, (direct, hash) of them; return how many lead into the blob."""
     direct_count, hash_count = counts
-    count = np.int64(0)
+    count = int64(0)
     for probe in range(direct_count):
-        position = np.int64(areas.table_direct[Index(probes.direct_at[Index(probe)])])
+        position = int64(areas.table_direct[Index(probes.direct_at[Index(probe)])])
         if position >= 0:
-            count = add_blob(position, np.int64(-1), count, blob_words, places, ask)
+            count = add_blob(position, int64(-1), count, blob_words, places, ask)
     for probe in range(hash_count):
         key = probes.hash_key[Index(probe)]
         at = 2 * probes.hash_at[Index(probe)]
         position = areas.table_hash[Index(at + 1)]
         while position >= 0:
             if areas.table_hash[Index(at)] == key:
-                count = add_blob(position, np.int64(probe), count, blob_words, places, ask)
+                count = add_blob(position, int64(probe), count, blob_words, places, ask)
                 break
             at += 2
             position = areas.table_hash[Index(at + 1)]
@@ -284,7 +316,7 @@ def resolve_probes(counts: Any, areas: Any, blob_words: Any, probes: Any, places
 
 
 @leaf
-def step_count(event: Any, slots: Any, attribute_count: Any, events: Any) -> Any:
+def step_count(event: int, slots: Slots, attribute_count: int, events: EventTables) -> int:
     """Return how many steps `slot_of_step` has: one per entry and bit, one for always, and one per entry.
 
     The last ones are left out where all clusters of "present" slots are empty.
@@ -298,33 +330,38 @@ def step_count(event: Any, slots: Any, attribute_count: Any, events: Any) -> Any
 
 
 @leaf
-def slot_of_step(step: Any, event: Any, points: Any, slot_count: Any, events: Any) -> Any:
+def slot_of_step(step: int, event: int, points: Points, slot_count: int, events: EventTables) -> int:
     """Return the slot of one step of an event, -1 for none: points, bits, always, "present" slots."""
     first = events.entry_start[event]
     entry_count = events.entry_start[event + 1] - first
     if step < entry_count:
-        return np.int64(
-            point_of(events.entry_attribute[first + step], events.entry_label[first + step], points)
-        )
+        return int64(point_of(events.entry_attribute[first + step], events.entry_label[first + step], points))
     attribute_count = points.attribute_point.shape[0] - 1
     always = slot_count - 1
     step -= entry_count
     at = events.bit_start[event] + step
     if at < events.bit_start[event + 1]:
-        return np.int64(points.attribute_point[attribute_count] + events.bit[at])
+        return int64(points.attribute_point[attribute_count] + events.bit[at])
     step -= events.bit_start[event + 1] - events.bit_start[event]
     if step == 0:
-        return np.int64(always)
+        return int64(always)
     attribute = events.entry_attribute[first + step - 1]
     if step > 1 and events.entry_attribute[first + step - 2] == attribute:
-        return np.int64(-1)
-    return np.int64(always - attribute_count + attribute)
+        return int64(-1)
+    return int64(always - attribute_count + attribute)
 
 
 @leaf
 def collect_slots(
-    event: Any, count: Any, slotted: Any, events: Any, cursor: Any, places: Any, mine: Any, how: Any
-) -> Any:
+    event: int,
+    count: int,
+    slotted: SlotTables,
+    events: EventTables,
+    cursor: I8,
+    places: Places,
+    mine: U1,
+    how: tuple[PrefetchLines, bool],
+) -> tuple[int, bool]:
     """Add clusters of slots from `cursor` on to `count` pending places.
 
     `slotted` are Slots, Points and the blob. Return (count, all added).
@@ -334,11 +371,11 @@ def collect_slots(
     slot_count = slots.access_start.shape[0] - 1
     steps = step_count(event, slots, points.attribute_point.shape[0] - 1, events)
     for step in range(cursor[CURSOR_STEP], steps):
-        slot = slot_of_step(np.int64(step), event, points, slot_count, events)
+        slot = slot_of_step(int64(step), event, points, slot_count, events)
         if slot < 0:
             continue
         for cluster in range(
-            max(cursor[CURSOR_CLUSTER], np.int64(slots.access_start[slot])), slots.access_start[slot + 1]
+            max(cursor[CURSOR_CLUSTER], int64(slots.access_start[slot])), slots.access_start[slot + 1]
         ):
             if not all_mine and mine[slots.cluster_partition[cluster]] == 0:
                 continue
@@ -346,7 +383,7 @@ def collect_slots(
                 cursor[CURSOR_STEP] = step
                 cursor[CURSOR_CLUSTER] = cluster
                 return count, False
-            count = add_blob(slots.cluster_start[cluster], np.int64(-1), count, blob_words, places, ask)
+            count = add_blob(slots.cluster_start[cluster], int64(-1), count, blob_words, places, ask)
         cursor[CURSOR_CLUSTER] = 0
     cursor[CURSOR_STEP] = steps
     return count, True

@@ -9,34 +9,38 @@ Several values, and the two cells of one value, are *options* of a part code, li
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U2
 from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.matching.arguments import EventEntries
+from pubsub_cluster.workers.kernels.scalars import int32, int64
 from pubsub_cluster.workers.kernels.tables import (
     NO_DIGIT,
     SEVERAL,
     SEVERAL_DIGITS,
+    Digits,
+    Facts,
+    FlagLists,
     Index,
+    Points,
+    Slices,
 )
 
 
 @leaf
-def point_of(attribute: Any, label: Any, points: Any) -> Any:
+def point_of(attribute: int, label: int, points: Points) -> int:
     """Return the point predicate of a label, -1 for none."""
     base = points.point_base[Index(attribute)]
     if base < 0:
-        return np.int32(-1)
+        return int32(-1)
     return points.label_point[Index(base + label)]
 
 
 @leaf
-def slice_of(attribute: Any, label: Any, slices: Any) -> Any:
+def slice_of(attribute: int, label: int, slices: Slices) -> int:
     """Return the slice of a label; the attribute has slices."""
-    first = np.int64(slices.slice_start[attribute])
+    first = int64(slices.slice_start[attribute])
     lo = first
-    hi = np.int64(slices.slice_start[attribute + 1])
+    hi = int64(slices.slice_start[attribute + 1])
     while hi - lo > 1:
         mid = (lo + hi) >> 1
         if slices.slice_label[Index(mid)] <= label:
@@ -47,7 +51,7 @@ def slice_of(attribute: Any, label: Any, slices: Any) -> Any:
 
 
 @leaf
-def set_options(code: Any, first: Any, stop: Any, digits: Any) -> None:
+def set_options(code: int, first: int, stop: int, digits: Digits) -> None:
     """Make ``option_digit[first:stop]`` the digits of a part code."""
     if stop - first == 1:
         digits.digit_of[code] = digits.option_digit[first]
@@ -58,26 +62,30 @@ def set_options(code: Any, first: Any, stop: Any, digits: Any) -> None:
 
 
 @routine
-def list_points(attribute: Any, span: Any, room: Any, points: Any, entry_label: Any, digits: Any) -> Any:
+def list_points(
+    attribute: int, span: tuple[int, int], room: int, points: Points, entry_label: I4, digits: Digits
+) -> int:
     """List the points of the labels of the entries of `span`; return the next free option."""
     first, stop = span
     digits.digit_of[2 * attribute] = NO_DIGIT
-    at = np.int64(room)
+    at = int64(room)
     for entry in range(first, stop):
         point = point_of(attribute, entry_label[entry], points)
         if point >= 0:
             digits.option_digit[at] = point
             at += 1
-    set_options(2 * attribute, np.int64(room), at, digits)
+    set_options(2 * attribute, int64(room), at, digits)
     return at
 
 
 @leaf
-def list_cells(attribute: Any, span: Any, room: Any, slices: Any, entry_label: Any, digits: Any) -> Any:
+def list_cells(
+    attribute: int, span: tuple[int, int], room: int, slices: Slices, entry_label: I4, digits: Digits
+) -> int:
     """List the distinct cells of the labels of the entries of `span`; return the next free option."""
     first, stop = span
-    cell_count = np.int64(slices.slice_start[attribute + 1] - slices.slice_start[attribute] - 1)
-    at = np.int64(room)
+    cell_count = int64(slices.slice_start[attribute + 1] - slices.slice_start[attribute] - 1)
+    at = int64(room)
     for entry in range(first, stop):
         above = slice_of(attribute, entry_label[entry], slices)
         for cell in range(max(above - 1, 0), min(above + 1, cell_count)):
@@ -87,20 +95,22 @@ def list_cells(attribute: Any, span: Any, room: Any, slices: Any, entry_label: A
             if not known:
                 digits.option_digit[at] = cell
                 at += 1
-    set_options(2 * attribute + 1, np.int64(room), at, digits)
+    set_options(2 * attribute + 1, int64(room), at, digits)
     return at
 
 
 @leaf
-def list_options(event: Any, has_cells: Any, points: Any, slices: Any, entries: Any, digits: Any) -> None:
+def list_options(
+    event: int, has_cells: bool, points: Points, slices: Slices, entries: EventEntries, digits: Digits
+) -> None:
     """List the options of attributes with several values, and the cells of all."""
     entry_start, entry_attribute, entry_label = entries
     entry = entry_start[event]
     stop = entry_start[event + 1]
-    room = np.int64(0)
+    room = int64(0)
     while entry < stop:
         first = entry
-        attribute = np.int64(entry_attribute[Index(entry)])
+        attribute = int64(entry_attribute[Index(entry)])
         entry += 1
         while entry < stop and entry_attribute[Index(entry)] == attribute:
             entry += 1
@@ -112,7 +122,9 @@ def list_options(event: Any, has_cells: Any, points: Any, slices: Any, entries: 
 
 
 @leaf
-def write_digits(event: Any, points: Any, slices: Any, entries: Any, raised: Any, digits: Any) -> Any:
+def write_digits(
+    event: int, points: Points, slices: Slices, entries: EventEntries, raised: tuple[I4, int], digits: Digits
+) -> tuple[int, bool]:
     """Write the digits of an event into scratch and list its points, for `raise_flags`.
 
     Parameters
@@ -132,10 +144,10 @@ def write_digits(event: Any, points: Any, slices: Any, entries: Any, raised: Any
     """
     entry_start, entry_attribute, entry_label = entries
     raised_point, room = raised
-    previous = np.int32(-1)
+    previous = int32(-1)
     has_cells = slices.slice_label.shape[0] != 0
     is_single = True
-    count = np.int64(0)
+    count = int64(0)
     for entry in range(entry_start[event], entry_start[event + 1]):
         attribute = entry_attribute[Index(entry)]
         point = point_of(attribute, entry_label[Index(entry)], points)
@@ -150,7 +162,7 @@ def write_digits(event: Any, points: Any, slices: Any, entries: Any, raised: Any
 
 
 @leaf
-def clear_digits(event: Any, entries: Any, part_codes: Any, digit_of: Any) -> None:
+def clear_digits(event: int, entries: EventEntries, part_codes: I4, digit_of: I4) -> None:
     """Undo `write_digits` of an event, -1 for whatever is there, as far as keys are made of it."""
     entry_start, entry_attribute, _ = entries
     if event < 0 or part_codes.shape[0] <= entry_start[event + 1] - entry_start[event]:
@@ -164,10 +176,10 @@ def clear_digits(event: Any, entries: Any, part_codes: Any, digit_of: Any) -> No
 
 
 @leaf
-def write_labels(span: Any, entry_attribute: Any, entry_label: Any, facts: Any) -> None:
+def write_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, facts: Facts) -> None:
     """Write the labels of the entries of `span` into scratch."""
     first, stop = span
-    previous = np.int32(-1)
+    previous = int32(-1)
     for entry in range(first, stop):
         attribute = entry_attribute[Index(entry)]
         label = entry_label[Index(entry)]
@@ -175,13 +187,13 @@ def write_labels(span: Any, entry_attribute: Any, entry_label: Any, facts: Any) 
             if facts.label_of[Index(attribute)] != SEVERAL:
                 facts.several[Index(2 * attribute)] = entry - 1
             facts.several[Index(2 * attribute + 1)] = entry + 1
-            label = np.int32(SEVERAL)
+            label = int32(SEVERAL)
         facts.label_of[Index(attribute)] = label
         previous = attribute
 
 
 @leaf
-def clear_labels(span: Any, entry_attribute: Any, label_of: Any) -> None:
+def clear_labels(span: tuple[int, int], entry_attribute: I4, label_of: I4) -> None:
     """Undo `write_labels`."""
     first, stop = span
     for entry in range(first, stop):
@@ -189,7 +201,7 @@ def clear_labels(span: Any, entry_attribute: Any, label_of: Any) -> None:
 
 
 @leaf
-def flag_points(raised: Any, pair: Any, flag_pair: Any) -> None:
+def flag_points(raised: tuple[I4, int, int], pair: int, flag_pair: U2) -> None:
     """Write `pair` to the flags of listed points: `raised` is (points, first item, how many)."""
     raised_point, room, count = raised
     for at in range(room, room + count):
@@ -197,7 +209,7 @@ def flag_points(raised: Any, pair: Any, flag_pair: Any) -> None:
 
 
 @leaf
-def flag_tests(event: Any, pair: Any, flags: Any, entries: Any, flag_pair: Any) -> None:
+def flag_tests(event: int, pair: int, flags: FlagLists, entries: EventEntries, flag_pair: U2) -> None:
     """Write `pair` to the flags of the tests, other than points and bits, that hold for an event."""
     entry_start, entry_attribute, entry_label = entries
     for entry in range(entry_start[event], entry_start[event + 1]):
@@ -210,11 +222,17 @@ def flag_tests(event: Any, pair: Any, flags: Any, entries: Any, flag_pair: Any) 
 
 @leaf
 def set_flags(
-    event: Any, entries: Any, bits: Any, attribute_point: Any, flags: Any, flag_pair: Any, pair: Any
+    event: int,
+    entries: EventEntries,
+    bits: tuple[I8, I4],
+    attribute_point: I4,
+    flags: FlagLists,
+    flag_pair: U2,
+    pair: int,
 ) -> None:
     """Write `pair`, `PAIR_HOLDS` or `PAIR_FAILS`, to the flags that hold for an event, except points."""
     bit_start, bit = bits
-    base = np.int64(attribute_point[attribute_point.shape[0] - 1])
+    base = int64(attribute_point[attribute_point.shape[0] - 1])
     for at in range(bit_start[event], bit_start[event + 1]):
         flag_pair[base + bit[at]] = pair
     if flags.flag_test.shape[0] > 0:
@@ -222,7 +240,7 @@ def set_flags(
 
 
 @leaf
-def option_of(code: Any, number: Any, digits: Any) -> Any:
+def option_of(code: int, number: int, digits: Digits) -> int:
     """Return the `number`-th digit of a part code that has one or several."""
     digit = digits.digit_of[Index(code)]
     if digit >= 0:
@@ -231,18 +249,18 @@ def option_of(code: Any, number: Any, digits: Any) -> Any:
 
 
 @leaf
-def option_count_of(code: Any, digits: Any) -> Any:
+def option_count_of(code: int, digits: Digits) -> int:
     """Return how many digits a part code has."""
     digit = digits.digit_of[Index(code)]
     if digit >= 0:
-        return np.int32(1)
-    return np.int32(0) if digit == NO_DIGIT else digits.option_count[Index(code)]
+        return int32(1)
+    return int32(0) if digit == NO_DIGIT else digits.option_count[Index(code)]
 
 
 @leaf
-def has_option(code: Any, digit: Any, digits: Any) -> Any:
+def has_option(code: int, digit: int, digits: Digits) -> bool:
     """Say whether a digit is among those of a part code."""
     found = False
     for option in range(option_count_of(code, digits)):
-        found |= option_of(code, np.int64(option), digits) == digit
+        found |= option_of(code, int64(option), digits) == digit
     return found

@@ -7,10 +7,7 @@ that they need, so that each is compiled once.
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, U1, U2
 from pubsub_cluster.shm.index.blob import (
     BYTE_MAX,
     COLUMN_FIRST,
@@ -22,18 +19,17 @@ from pubsub_cluster.shm.index.blob import (
     LINE_WORDS,
 )
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
-from pubsub_cluster.workers.kernels.matching.arguments import (
-    UniformColumn,
-)
+from pubsub_cluster.workers.kernels.matching.arguments import UniformColumn
 from pubsub_cluster.workers.kernels.prefetch import prefetch
-from pubsub_cluster.workers.kernels.tables import SEVERAL, Index
+from pubsub_cluster.workers.kernels.scalars import int64, uint32
+from pubsub_cluster.workers.kernels.tables import SEVERAL, Blobs, Facts, Index, Kept
 
 LINES_ASKED, LINES_MORE = 32, 512
 """Words of a section that were asked for before; and at most now."""
 
 
 @kernel
-def any_inside(lo: Any, hi: Any, first: Any, stop: Any, entry_label: Any) -> Any:
+def any_inside(lo: int, hi: int, first: int, stop: int, entry_label: I4) -> bool:
     """Say whether one of the labels of entries [first, stop) is in an interval."""
     found = False
     for entry in range(first, stop):
@@ -42,7 +38,7 @@ def any_inside(lo: Any, hi: Any, first: Any, stop: Any, entry_label: Any) -> Any
 
 
 @kernel
-def mark_below(items: Any, first: Any, bound: Any, entry_count: Any, mark: Any) -> None:
+def mark_below(items: U1 | U2, first: int, bound: int, entry_count: int, mark: U1) -> None:
     """Clear the marks of entries whose item is greater than `bound`, a number that items can have."""
     least = items.dtype.type(bound)
     for entry in range(entry_count):
@@ -50,18 +46,24 @@ def mark_below(items: Any, first: Any, bound: Any, entry_count: Any, mark: Any) 
 
 
 @kernel
-def count_below(items: Any, first: Any, bound: Any, entry_count: Any) -> Any:
+def count_below(items: U1 | U2, first: int, bound: int, entry_count: int) -> int:
     """Count the items that are at most `bound`, a number that items can have."""
     least = items.dtype.type(bound)
-    count = np.uint32(0)
+    count = uint32(0)
     for entry in range(entry_count):
-        count = np.uint32(count + np.uint32(items[Index(first + entry)] <= least))
-    return np.int64(count)
+        count = uint32(count + uint32(items[Index(first + entry)] <= least))
+    return int64(count)
 
 
 @kernel
 def mark_several(
-    items: Any, first: Any, sides: Any, several: Any, entry_count: Any, entry_label: Any, mark: Any
+    items: U1 | U2,
+    first: int,
+    sides: tuple[bool, bool, int, int, int],
+    several: tuple[int, int],
+    entry_count: int,
+    entry_label: I4,
+    mark: U1,
 ) -> None:
     """Clear the marks of entries whose interval has none of several labels.
 
@@ -79,34 +81,34 @@ def mark_several(
     first_value, stop_value = several
     last = first + size if has_first else first
     for entry in range(entry_count):
-        lo = np.int64(items[first + entry]) if has_first else common
-        hi = top - np.int64(items[last + entry]) if has_last else common
+        lo = int64(items[first + entry]) if has_first else common
+        hi = top - int64(items[last + entry]) if has_last else common
         mark[entry] &= any_inside(lo, hi, first_value, stop_value, entry_label)
 
 
 @leaf
-def uniform_parts(at: Any, entry_count: Any, blob: Any) -> Any:
+def uniform_parts(at: int, entry_count: int, blob: I4) -> UniformColumn:
     """Return code, common label, word of the data, and the word behind the column at ``blob[at]``."""
     code = blob[Index(at)]
     sides = ((code & COLUMN_FIRST) // COLUMN_FIRST) + ((code & COLUMN_LAST) // COLUMN_LAST)
     data = at + 1
-    common = np.int64(0)
+    common = int64(0)
     if sides < 2:
-        common = np.int64(blob[Index(data)])
+        common = int64(blob[Index(data)])
         data += 1
     shift = 1 if (code & COLUMN_WIDE) != 0 else 2
     return UniformColumn(code, common, data, data + ((sides * entry_count + (1 << shift) - 1) >> shift))
 
 
 @leaf
-def reach_of(parts: Any, entry_count: Any, blobs: Any, facts: Any) -> Any:
+def reach_of(parts: UniformColumn, entry_count: int, blobs: Blobs, facts: Facts) -> int:
     """Return how many of the first entries may pass a column, which may be sorted; all others fail it."""
     code, _, data, _ = parts
-    label = np.int64(facts.label_of[Index(code >> COLUMN_SHIFT)])
+    label = int64(facts.label_of[Index(code >> COLUMN_SHIFT)])
     if (code & COLUMN_SORTED) == 0 or label == SEVERAL:
-        return np.int64(entry_count)
+        return int64(entry_count)
     is_wide = (code & COLUMN_WIDE) != 0
-    top = np.int64(HALF_MAX if is_wide else BYTE_MAX)
+    top = int64(HALF_MAX if is_wide else BYTE_MAX)
     bound = label if (code & COLUMN_FIRST) != 0 else top - label
     if is_wide:
         return count_below(blobs.half, 2 * data, bound, entry_count)
@@ -114,7 +116,9 @@ def reach_of(parts: Any, entry_count: Any, blobs: Any, facts: Any) -> Any:
 
 
 @leaf
-def mark_uniform(parts: Any, counts: Any, blobs: Any, facts: Any, entry_label: Any, mark: Any) -> None:
+def mark_uniform(
+    parts: UniformColumn, counts: tuple[int, int], blobs: Blobs, facts: Facts, entry_label: I4, mark: U1
+) -> None:
     """Clear the marks of the entries that a uniform column fails.
 
     `counts` are the section's entries, and how many of the first are looked at.
@@ -122,10 +126,10 @@ def mark_uniform(parts: Any, counts: Any, blobs: Any, facts: Any, entry_label: A
     code, common, data, _ = parts
     entry_count, reach = counts
     attribute = code >> COLUMN_SHIFT
-    label = np.int64(facts.label_of[Index(attribute)])
+    label = int64(facts.label_of[Index(attribute)])
     has_first, has_last = (code & COLUMN_FIRST) != 0, (code & COLUMN_LAST) != 0
     is_wide = (code & COLUMN_WIDE) != 0
-    top = np.int64(HALF_MAX if is_wide else BYTE_MAX)
+    top = int64(HALF_MAX if is_wide else BYTE_MAX)
     first = 2 * data if is_wide else 4 * data
     if label == SEVERAL:
         several = facts.several[2 * attribute], facts.several[2 * attribute + 1]
@@ -152,7 +156,9 @@ def mark_uniform(parts: Any, counts: Any, blobs: Any, facts: Any, entry_label: A
 
 
 @leaf
-def uniform_hold(at: Any, shape: Any, blobs: Any, facts: Any, entry_label: Any, kept: Any) -> Any:
+def uniform_hold(
+    at: int, shape: tuple[int, int], blobs: Blobs, facts: Facts, entry_label: I4, kept: Kept
+) -> tuple[int, int]:
     """List the entries that pass the uniform columns at word `at` of the blob in `survivor`.
 
     Parameters
@@ -179,7 +185,7 @@ def uniform_hold(at: Any, shape: Any, blobs: Any, facts: Any, entry_label: Any, 
         parts = uniform_parts(at, entry_count, blobs.word)
         mark_uniform(parts, (entry_count, reach), blobs, facts, entry_label, mark)
         at = parts.stop
-    count = np.int64(0)
+    count = int64(0)
     for word in range(word_count):
         if mark_word[Index(word)] != 0:
             for entry in range(8 * word, 8 * word + 8):

@@ -8,15 +8,21 @@ are left to NumPy, which is faster at that.
 
 from __future__ import annotations
 
-from typing import Any
-
+from pubsub_cluster.language.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 
 ORDERED_MAX = 32
 
 
 @kernel
-def keep_visible(rows: Any, start: Any, moment: Any, catalogue: Any, windows: Any, refused: Any) -> Any:
+def keep_visible(
+    rows: I4,
+    start: I8,
+    moment: tuple[int, int, int, int],
+    catalogue: tuple[U8, I8],
+    windows: tuple[I4, I8, I8],
+    refused: I8,
+) -> int:
     """Keep the visible rows of each event; return how many events have too many to be in order.
 
     Where there are at most `ORDERED_MAX` of them, they are put in the order of their handles.
@@ -55,7 +61,7 @@ def keep_visible(rows: Any, start: Any, moment: Any, catalogue: Any, windows: An
 
 
 @routine
-def is_valid(row: Any, windows: Any, window_count: Any, now_us: Any) -> Any:
+def is_valid(row: int, windows: tuple[I4, I8, I8], window_count: int, now_us: int) -> bool:
     """Return whether a row has no validity window, or one that `now_us` is in."""
     window_row, window_from, window_until = windows
     low, high = 0, window_count
@@ -71,7 +77,7 @@ def is_valid(row: Any, windows: Any, window_count: Any, now_us: Any) -> Any:
 
 
 @leaf
-def order_rows(rows: Any, first: Any, stop: Any, handle: Any) -> None:
+def order_rows(rows: I4 | I8, first: int, stop: int, handle: U8) -> None:
     """Order ``rows[first:stop]`` by handle, by insertion: they are few."""
     for at in range(first + 1, stop):
         row, to = rows[at], at

@@ -7,19 +7,18 @@ does not settle the last bit) is left to the caller's slow way: `nearest_double`
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.scalars import Word, float64, int64, uint64
 
 _EXPONENT_MIN, _EXPONENT_MAX = -342, 308
-_LOW = np.uint64(0xFFFFFFFF)
-_ALL = np.uint64(0xFFFFFFFFFFFFFFFF)
-_HALF = np.uint64(32)
-_ONE = np.uint64(1)
-_UNSETTLED = np.uint64(0x1FF)  # bits below the 53 of a double, the rounding bit and one more
-_HIDDEN = np.uint64(1 << 52)
+_LOW = uint64(0xFFFFFFFF)
+_ALL = uint64(0xFFFFFFFFFFFFFFFF)
+_HALF = uint64(32)
+_ONE = uint64(1)
+_UNSETTLED = uint64(0x1FF)  # bits below the 53 of a double, the rounding bit and one more
+_HIDDEN = uint64(1 << 52)
 _BIAS = 1023
 
 
@@ -43,7 +42,7 @@ _TWOS = np.array([2.0 ** (power - _BIAS - 52) for power in range(2047)])
 
 
 @leaf
-def _product(a: Any, b: Any) -> Any:
+def _product(a: Word, b: Word) -> tuple[Word, Word]:
     """Return the two words of a 64-bit product, the high one first."""
     a_high, a_low = a >> _HALF, a & _LOW
     b_high, b_low = b >> _HALF, b & _LOW
@@ -54,19 +53,19 @@ def _product(a: Any, b: Any) -> Any:
 
 
 @leaf
-def _leading_zeros(word: Any) -> Any:
+def _leading_zeros(word: Word) -> int:
     count = 0
     step = 32
     while step:
-        if word >> np.uint64(64 - step) == 0:
+        if word >> uint64(64 - step) == 0:
             count += step
-            word <<= np.uint64(step)
+            word <<= uint64(step)
         step >>= 1
     return count
 
 
 @kernel
-def nearest_double(digits: Any, exponent: Any) -> Any:
+def nearest_double(digits: Word, exponent: int) -> float:
     """Return the double nearest to ``digits * 10**exponent``; NaN where the slow way must decide.
 
     Parameters
@@ -76,13 +75,13 @@ def nearest_double(digits: Any, exponent: Any) -> Any:
     """
     if digits == 0:
         return 0.0
-    if digits <= np.uint64(1 << 53) and -22 <= exponent <= 22:
-        near = np.float64(digits)
+    if digits <= uint64(1 << 53) and -22 <= exponent <= 22:
+        near = float64(digits)
         return near / _TENS[-exponent] if exponent < 0 else near * _TENS[exponent]
     if exponent < _EXPONENT_MIN or exponent > _EXPONENT_MAX:
         return np.nan
     zeros = _leading_zeros(digits)
-    shifted = digits << np.uint64(zeros)
+    shifted = digits << uint64(zeros)
     at = exponent - _EXPONENT_MIN
     high, low = _product(shifted, _POWER_HIGH[at])
     if high & _UNSETTLED == _UNSETTLED:
@@ -92,13 +91,13 @@ def nearest_double(digits: Any, exponent: Any) -> Any:
             high = high + _ONE
     if low == _ALL:
         return np.nan
-    upper = np.int64(high >> np.uint64(63))
-    cut = np.uint64(upper + 64 - 52 - 3)
+    upper = int64(high >> uint64(63))
+    cut = uint64(upper + 64 - 52 - 3)
     mantissa = high >> cut
     power = ((217706 * exponent) >> 16) + 63 + upper - zeros + _BIAS
     if power <= 0 or power >= 2046:
         return np.nan
-    if low <= _ONE and -4 <= exponent <= 23 and mantissa & np.uint64(3) == _ONE and mantissa << cut == high:
+    if low <= _ONE and -4 <= exponent <= 23 and mantissa & uint64(3) == _ONE and mantissa << cut == high:
         mantissa &= ~_ONE  # exactly half way: to even
     mantissa = (mantissa + (mantissa & _ONE)) >> _ONE
-    return np.float64(mantissa) * _TWOS[power]
+    return float64(mantissa) * _TWOS[power]

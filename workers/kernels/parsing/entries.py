@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import F8, I1, I4, I8
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.workers.kernels._jit import leaf
+from pubsub_cluster.workers.kernels.scalars import float64, int64
 
 KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT = 0, 1, 2
 KIND_UNCONVERTED = 3
@@ -25,19 +25,19 @@ class Entries(NamedTuple):
     A boolean is 0 or 1 in `whole`; a text is ``data[whole:stop]``.
     """
 
-    name: Any  # int32[m]
-    kind: Any  # int8[m]
-    whole: Any  # int64[m]
-    part: Any  # float64[m], numbers only
-    stop: Any  # int64[m], texts only
-    event_first: Any  # int64[n], or FALLBACK
-    event_stop: Any  # int64[n]
+    name: I4  # [m]
+    kind: I1  # [m]
+    whole: I8  # [m]
+    part: F8  # [m], numbers only
+    stop: I8  # [m], texts only
+    event_first: I8  # [n], or FALLBACK
+    event_stop: I8  # [n]
 
 
 @leaf
-def key_of_double(value: Any) -> Any:
+def key_of_double(value: float) -> tuple[int, float]:
     """Return (whole, part) of the number key of a double that is not NaN (`language.values`)."""
     if -_TWO_63 <= value < _TWO_63:
-        whole = np.int64(value)
-        return whole, value - np.float64(whole) + 0.0
-    return np.int64(INT64_MAX if value > 0 else INT64_MIN), value
+        whole = int64(value)
+        return whole, value - float64(whole) + 0.0
+    return int64(INT64_MAX if value > 0 else INT64_MIN), value

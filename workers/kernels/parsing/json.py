@@ -6,30 +6,31 @@ nothing here compares positions with the document's end.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Iterable
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.language.arrays import I1, U1
 from pubsub_cluster.workers.kernels import text
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.parsing import tokens
 from pubsub_cluster.workers.kernels.parsing.decimal import nearest_double
 from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES, first_string_special
 from pubsub_cluster.workers.kernels.parsing.tokens import Token
+from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 
 QUOTE, COMMA, COLON, OPEN_OBJECT, CLOSE_OBJECT, OPEN_ARRAY, CLOSE_ARRAY = b'",:{}[]'
 _BACKSLASH, _MINUS, _PLUS, _POINT, _ZERO, _E, _U = b"\\-+.0eu"
 _TRUE, _FALSE, _NULL = (int.from_bytes(word, "little") for word in (b"true", b"false", b"null"))
 _LOWER_CASE = 32
-_DIGITS_FULL = np.uint64(10**18)  # 19 digits: one more might not fit 64 bits
-_INTEGER_MAX = np.uint64(2**63 - 1)
+_DIGITS_FULL = uint64(10**18)  # 19 digits: one more might not fit 64 bits
+_INTEGER_MAX = uint64(2**63 - 1)
 _MAGNITUDE_MAX = 308  # every number below 10**308 is finite
 _POWER_MAX = 9_999
 
 
-def _table(keys: bytes, values: Any) -> Any:
+def _table(keys: bytes, values: Iterable[int]) -> I1:
     table = np.full(256, -1, np.int8)
     table[list(keys)] = list(values)
     return table
@@ -42,7 +43,7 @@ _ESCAPE = _table(b'"\\/bfnrt', b'"\\/\b\f\n\r\t')
 
 
 @leaf
-def skip_space(data: U1, at: Any) -> Any:
+def skip_space(data: U1, at: int) -> int:
     """Return the first position from `at` on that is not white space."""
     while _SPACE[data[Index(at)]] > 0:
         at += 1
@@ -50,18 +51,18 @@ def skip_space(data: U1, at: Any) -> Any:
 
 
 @routine
-def _code_unit(data: U1, at: Any) -> Any:
+def _code_unit(data: U1, at: int) -> int:
     """Return the value of the four-digit escape at `at`; negative if there is none."""
     if data[at] != _BACKSLASH or data[at + 1] != _U:
         return -1
-    unit = np.int64(0)
+    unit = int64(0)
     for step in range(2, 6):
         unit = (unit << 4) | _HEX[data[at + step]]
     return unit
 
 
 @leaf
-def read_string(data: U1, start: Any) -> Token:
+def read_string(data: U1, start: int) -> Token:
     """Validate the string whose opening quote is just before `start`."""
     token, at = tokens.STRING, start
     while True:
@@ -88,7 +89,7 @@ def read_string(data: U1, start: Any) -> Token:
 
 
 @routine
-def unescape(data: U1, at: Any, stop: Any) -> Any:
+def unescape(data: U1, at: int, stop: int) -> int:
     """Decode a validated string in place, which never makes it longer; return its new end."""
     to = at
     while at < stop:
@@ -119,12 +120,12 @@ def unescape(data: U1, at: Any, stop: Any) -> Any:
 
 
 @leaf
-def _read_digits(data: U1, at: Any, digits: Any) -> tuple[Any, Any, int]:
+def _read_digits(data: U1, at: int, digits: Word) -> tuple[int, Word, int]:
     """Append a run of digits to `digits`; return its end, the new value and how many did not fit."""
     dropped = 0
     while _DIGIT[data[Index(at)]] >= 0:
         if digits < _DIGITS_FULL:
-            digits = digits * np.uint64(10) + np.uint64(data[Index(at)] - _ZERO)
+            digits = digits * uint64(10) + uint64(data[Index(at)] - _ZERO)
         else:
             dropped += 1
         at += 1
@@ -132,11 +133,11 @@ def _read_digits(data: U1, at: Any, digits: Any) -> tuple[Any, Any, int]:
 
 
 @leaf
-def _read_number(data: U1, at: Any, convert: bool) -> Token:
+def _read_number(data: U1, at: int, convert: bool) -> Token:
     invalid = tokens.INVALID, at, 0, 0.0
     negative = data[Index(at)] == _MINUS
     first = at + 1 if negative else at
-    at, digits, dropped = _read_digits(data, first, np.uint64(0))
+    at, digits, dropped = _read_digits(data, first, uint64(0))
     magnitude = at - first
     if magnitude == 0 or (magnitude > 1 and data[Index(first)] == _ZERO):
         return invalid
@@ -150,10 +151,10 @@ def _read_number(data: U1, at: Any, convert: bool) -> Token:
     if data[Index(at)] | _LOWER_CASE == _E:
         sign = data[at + 1]
         first = at + 2 if sign in (_MINUS, _PLUS) else at + 1
-        at, power, _ = _read_digits(data, first, np.uint64(0))
+        at, power, _ = _read_digits(data, first, uint64(0))
         if at == first or power > _POWER_MAX:
             return invalid
-        shift: Any = -np.int64(power) if sign == _MINUS else np.int64(power)
+        shift = -int64(power) if sign == _MINUS else int64(power)
         exponent += shift
         magnitude += shift
     if magnitude > _MAGNITUDE_MAX:
@@ -164,12 +165,12 @@ def _read_number(data: U1, at: Any, convert: bool) -> Token:
             if value == value:
                 return tokens.DOUBLE, at, 0, -value if negative else value
         elif digits <= _INTEGER_MAX:
-            return tokens.INTEGER, at, -np.int64(digits) if negative else np.int64(digits), 0.0
+            return tokens.INTEGER, at, -int64(digits) if negative else int64(digits), 0.0
     return tokens.LONG_NUMBER, at, 0, 0.0
 
 
 @leaf
-def read_value(data: U1, at: Any, convert: bool) -> Token:
+def read_value(data: U1, at: int, convert: bool) -> Token:
     """Read a scalar or an opening bracket. Without `convert`, numbers are only validated."""
     byte = data[Index(at)]
     if byte == QUOTE:

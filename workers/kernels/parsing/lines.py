@@ -6,15 +6,14 @@ so two spellings of one value give two projections with the same matches.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
-
-import numpy as np
+from typing import NamedTuple
 
 from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK
 from pubsub_cluster.workers.kernels.parsing.json import COMMA
 from pubsub_cluster.workers.kernels.parsing.names import ROOT, Trie, child
+from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
 PAIR_OVERHEAD_BYTES = 12
@@ -33,10 +32,10 @@ class Lines(NamedTuple):
 
 
 @leaf
-def _write_pairs(lines: Lines, line: Any, selected: U1, out: U1, size: Any) -> Any:
+def _write_pairs(lines: Lines, line: int, selected: U1, out: U1, size: int) -> int:
     """Append ``number,value,`` for each selected name; return the new size, or -1 if `out` is too small."""
     for row in range(lines.first[line], lines.stop[line]):
-        name = np.int64(lines.name[row])
+        name = int64(lines.name[row])
         if not selected[name]:
             continue
         start, stop = lines.value_start[row], lines.value_stop[row]
@@ -59,19 +58,19 @@ def _write_pairs(lines: Lines, line: Any, selected: U1, out: U1, size: Any) -> A
 @kernel
 def classify_lines(lines: Lines, is_gate: U1, classes: Trie, scratch: U1, source: I4) -> None:
     """Write each line's class to `source`; `FALLBACK` if it was not scanned or its class does not fit."""
-    zero = np.int64(0)
+    zero = int64(0)
     for line in range(len(source)):
         source[line] = FALLBACK
         if lines.first[line] != FALLBACK:
             size = _write_pairs(lines, line, is_gate, scratch, zero)
             if size >= 0:
-                source[line] = max(child(classes, np.int64(ROOT), scratch, zero, size, True), FALLBACK)
+                source[line] = max(child(classes, int64(ROOT), scratch, zero, size, True), FALLBACK)
 
 
 @kernel
 def project_lines(lines: Lines, source: I4, reads: U1, out: U1, out_stop: I8) -> None:
     """Write the pairs that each line's class reads (``reads[class, name]``), and where they end."""
-    size = np.int64(0)
+    size = int64(0)
     for line in range(len(source)):
         if source[line] != FALLBACK:
             size = _write_pairs(lines, line, reads[source[line]], out, size)

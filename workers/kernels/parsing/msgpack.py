@@ -3,22 +3,21 @@ padding."""
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.language.arrays import I8, U1
 from pubsub_cluster.workers.kernels import text
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.parsing import tokens
 from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES, first_non_ascii
 from pubsub_cluster.workers.kernels.parsing.tokens import Token
+from pubsub_cluster.workers.kernels.scalars import uint64
 from pubsub_cluster.workers.kernels.tables import Index
 
 _UINT_64, _INT_8, _INT_64 = 0xCF, 0xD0, 0xD3
 
 
-def _formats() -> tuple[Any, Any, Any]:
+def _formats() -> tuple[I8, I8, I8]:
     """For each first byte: the token type, the width of the number after it, and the number within it."""
     token, width, immediate = (np.zeros(256, np.int64) for _ in range(3))
     for kind, first, numbers in (
@@ -48,7 +47,7 @@ _TOKEN, _WIDTH, _IMMEDIATE = _formats()
 
 
 @leaf
-def read_value(data: U1, at: Any, stop: Any) -> Token:
+def read_value(data: U1, at: int, stop: int) -> Token:
     """Read a scalar or the header of a container."""
     invalid = tokens.INVALID, at, 0, 0.0
     head = data[Index(at)]
@@ -60,7 +59,7 @@ def read_value(data: U1, at: Any, stop: Any) -> Token:
         if _INT_8 <= head <= _INT_64:
             number = text.integer_of(word) >> (64 - 8 * width)
         else:
-            number = text.integer_of(word >> np.uint64(64 - 8 * width))
+            number = text.integer_of(word >> uint64(64 - 8 * width))
         if head == _UINT_64 and number < 0:
             token = tokens.LONG_NUMBER
         elif token == tokens.DOUBLE and width == 4:

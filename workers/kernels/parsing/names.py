@@ -6,13 +6,12 @@ the same node and no name is ever assembled. Kernels do not grow the arrays: the
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
-
-import numpy as np
+from typing import NamedTuple
 
 from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES, first_dot
+from pubsub_cluster.workers.kernels.scalars import int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_B, hash_of, integer_of, same_tails, word_of
 
@@ -37,14 +36,14 @@ class Trie(NamedTuple):
 
 
 @leaf
-def child(trie: Trie, parent: Any, data: U1, start: Any, stop: Any, insert: bool) -> Any:
+def child(trie: Trie, parent: int, data: U1, start: int, stop: int, insert: bool) -> int:
     """Return the child of `parent` for the segment ``data[start:stop]``, `NOT_FOUND` or `TRIE_FULL`."""
     slot, node, heap, state = trie
     size = stop - start
     word = word_of(data, start, stop)
     mask = len(slot) - 1
-    seed = np.uint64(state[SEED] + parent) * MIX_B
-    at = np.int64(hash_of(data, start, stop, word, seed) >> np.uint64(33)) & mask
+    seed = uint64(state[SEED] + parent) * MIX_B
+    at = int64(hash_of(data, start, stop, word, seed) >> uint64(33)) & mask
     while slot[Index(at)] >= 0:
         known = Index(slot[Index(at)])
         if (
@@ -53,7 +52,7 @@ def child(trie: Trie, parent: Any, data: U1, start: Any, stop: Any, insert: bool
             and node[known, SIZE] == size
             and same_tails(heap, node[known, START], data, start, size)
         ):
-            return np.int64(known)
+            return int64(known)
         at = (at + 1) & mask
     if not insert:
         return NOT_FOUND
@@ -70,7 +69,7 @@ def child(trie: Trie, parent: Any, data: U1, start: Any, stop: Any, insert: bool
 
 
 @leaf
-def descend(trie: Trie, node: Any, data: U1, start: Any, stop: Any, insert: bool) -> Any:
+def descend(trie: Trie, node: int, data: U1, start: int, stop: int, insert: bool) -> int:
     """Follow a key, which may contain dots, from `node`; as `child`. `data` must be padded by one block."""
     while True:
         end, step = start, BLOCK_BYTES
@@ -87,4 +86,4 @@ def descend(trie: Trie, node: Any, data: U1, start: Any, stop: Any, insert: bool
 def follow_paths(trie: Trie, data: U1, offsets: I8, insert: bool, nodes: I4) -> None:
     """Move each of `nodes` down the path ``data[offsets[i]:offsets[i + 1]]``; as `descend`."""
     for at in range(len(nodes)):
-        nodes[at] = descend(trie, np.int64(nodes[at]), data, offsets[at], offsets[at + 1], insert)
+        nodes[at] = descend(trie, int64(nodes[at]), data, offsets[at], offsets[at + 1], insert)

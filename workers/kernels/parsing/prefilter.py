@@ -7,11 +7,11 @@ known compared. Of a byte a gram has five bits, which cases of a letter share.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, routine
+from pubsub_cluster.workers.kernels.scalars import int64
 
 GRAM_BITS = 15
 
@@ -19,16 +19,16 @@ GRAM_BITS = 15
 class Literals(NamedTuple):
     """Literals in lower case, n of them, and entries by gram."""
 
-    is_known: Any  # uint8[2**GRAM_BITS], by gram
-    entry_start: Any  # int32[2**GRAM_BITS+1], by gram
-    literal: Any  # int32[k], by entry
-    before: Any  # int32[k], by entry: bytes of the literal before the gram
-    text: Any  # uint8[], all literals
-    text_start: Any  # int64[n+1]
+    is_known: U1  # [2**GRAM_BITS], by gram
+    entry_start: I4  # [2**GRAM_BITS+1], by gram
+    literal: I4  # [k], by entry
+    before: I4  # [k], by entry: bytes of the literal before the gram
+    text: U1  # all literals
+    text_start: I8  # [n+1]
 
 
 @routine
-def is_literal(data: Any, begin: Any, end: Any, at: Any, gram: Any, literals: Any) -> Any:
+def is_literal(data: U1, begin: int, end: int, at: int, gram: int, literals: Literals) -> bool:
     """Return whether a literal lies around the known gram at `at`, within the line."""
     for entry in range(literals.entry_start[gram], literals.entry_start[gram + 1]):
         number = literals.literal[entry]
@@ -38,7 +38,7 @@ def is_literal(data: Any, begin: Any, end: Any, at: Any, gram: Any, literals: An
             continue
         i = first
         while i < last:
-            byte = np.int64(data[place + i - first])
+            byte = int64(data[place + i - first])
             if byte >= 65 and byte <= 90:
                 byte += 32
             if byte != literals.text[i]:
@@ -50,7 +50,7 @@ def is_literal(data: Any, begin: Any, end: Any, at: Any, gram: Any, literals: An
 
 
 @kernel
-def mark_lines(data: Any, stop: Any, literals: Any, mark: Any) -> None:
+def mark_lines(data: U1, stop: I8, literals: Literals, mark: U1) -> None:
     """Mark every line, of those that stop at `stop`, with 1 if it holds one of the literals, else 0.
 
     Parameters
@@ -68,11 +68,7 @@ def mark_lines(data: Any, stop: Any, literals: Any, mark: Any) -> None:
         mark[line] = 0
         at = begin
         while at < end - 1:
-            gram = (
-                (np.int64(data[at]) & 31)
-                | (np.int64(data[at + 1]) & 31) << 5
-                | (np.int64(data[at + 2]) & 31) << 10
-            )
+            gram = (int64(data[at]) & 31) | (int64(data[at + 1]) & 31) << 5 | (int64(data[at + 2]) & 31) << 10
             if literals.is_known[gram] and is_literal(data, begin, end, at, gram, literals):
                 mark[line] = 1
                 break

@@ -10,9 +10,7 @@ position within every open array. Operators that need these can emit them there,
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
-
-import numpy as np
+from typing import NamedTuple
 
 from pubsub_cluster.language.arrays import I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
@@ -28,6 +26,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
 )
 from pubsub_cluster.workers.kernels.parsing.names import NOT_FOUND, TRIE_FULL, Trie
 from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES
+from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
 PADDING_BYTES = 2 * BLOCK_BYTES
@@ -53,7 +52,7 @@ class ScanRules(NamedTuple):
 
 
 @leaf
-def _read_key(data: U1, at: Any, stop: Any, is_json: bool) -> tuple[Any, Any, Any]:
+def _read_key(data: U1, at: int, stop: int, is_json: bool) -> tuple[int, int, int]:
     """Return where a member's value starts (-1 if it is malformed) and the span of its decoded key."""
     if not is_json:
         token, at, start, _ = msgpack.read_value(data, at, stop)
@@ -70,8 +69,8 @@ def _read_key(data: U1, at: Any, stop: Any, is_json: bool) -> tuple[Any, Any, An
 
 @leaf
 def _scan_event(
-    data: U1, at: Any, stop: Any, row: Any, trie: Trie, rules: ScanRules, stack: I8, entries: Entries
-) -> tuple[Any, int]:
+    data: U1, at: int, stop: int, row: int, trie: Trie, rules: ScanRules, stack: I8, entries: Entries
+) -> tuple[int, int]:
     """Write one event's entries from `row` on.
 
     Returns the next row (or `FALLBACK`, `TRIE_FULL`, `ENTRIES_FULL`) and the number of unconverted values.
@@ -191,7 +190,7 @@ def scan_events(
     tuple of (int, int)
         Entries written, or `TRIE_FULL` or `ENTRIES_FULL`; and how many values and events are left to Python.
     """
-    row: Any = np.int64(0)
+    row = int64(0)
     left = 0
     for event in range(len(offsets) - 1):
         stop = offsets[event + 1]

@@ -22,10 +22,10 @@ _WORD = ir.IntType(64)
 _numba: Any = numba
 
 
-def _search(one: int, other: int, below: int) -> Callable[[U1, Any], Any]:
+def _search(one: int, other: int, below: int) -> Callable[[U1, int], int]:
     """Make a search for two byte values, and for bytes that are less than `below` when read as signed."""
 
-    def plain(data: U1, at: Any) -> Any:
+    def plain(data: U1, at: int) -> int:
         found = BLOCK_BYTES
         for step in range(BLOCK_BYTES):
             byte = data[at + step]
@@ -50,7 +50,7 @@ def _search(one: int, other: int, below: int) -> Callable[[U1, Any], Any]:
 
     if _numba.config.DISABLE_JIT or _numba.config.BOUNDSCHECK:
         return leaf(plain)
-    compiled: Callable[[U1, Any], Any] = _numba.extending.intrinsic(vector)
+    compiled: Callable[[U1, int], int] = _numba.extending.intrinsic(vector)
     return compiled
 
 

@@ -6,9 +6,9 @@ the flags of a trie node can say which of them its attribute takes without conve
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
-Token: TypeAlias = tuple[int, Any, Any, float]
+Token: TypeAlias = tuple[int, int, int, float]
 
 INVALID = 0  # malformed, or so unusual that the plain decoder must decide about the event
 BOOLEAN = 1  # `integer` is 0 or 1

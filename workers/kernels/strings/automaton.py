@@ -15,11 +15,11 @@ ends: however they overlap, a text takes time linear in its bytes and in what it
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1, U4, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_A
 
@@ -32,52 +32,52 @@ START_BYTE, STOP_BYTE = 0xFE, 0xFF
 PAGE_BITS = 8
 NO_STATE, NO_NEEDLE = -1, -1
 
-_STATE_BITS = np.uint64(28)
-_STATE_MASK = np.uint64((1 << 28) - 1)
-_FREE = np.uint64(0xFFFFFFFFFFFFFFFF)
+_STATE_BITS = uint64(28)
+_STATE_MASK = uint64((1 << 28) - 1)
+_FREE = uint64(0xFFFFFFFFFFFFFFFF)
 _ONCE, _TWICE = Index(CLASS_BITS), Index(2 * CLASS_BITS)
 _ONE, _TWO, _THREE, _FOUR = Index(1), Index(2), Index(3), Index(4)
 _FIVE, _SIX = Index(5), Index(6)
-_BYTE_BITS = np.uint64(8)
+_BYTE_BITS = uint64(8)
 
 # A word of `Machines.exits`: the byte that leads to the next state with HAS_NEXT, and above them the mask.
 HAS_NEXT, NEXT_MASK = 0x100, 0x1FF
-_MASK_SHIFT, _MASK_BITS = 9, np.uint64(23)
+_MASK_SHIFT, _MASK_BITS = 9, uint64(23)
 
 
 class Folding(NamedTuple):
     """Folding of characters, and their classes."""
 
-    lower: Any  # uint8[256], of bytes below 0x80
-    class_of: Any  # uint8[256]
-    page: Any  # int32[], page of each 256 code points, -1 where all stay
-    folded: Any  # int32[], code points, page by page
+    lower: U1  # [256], of bytes below 0x80
+    class_of: U1  # [256]
+    page: I4  # page of each 256 code points, -1 where all stay
+    folded: I4  # code points, page by page
 
 
 class Machines(NamedTuple):
     """M machines with S states and P needles."""
 
-    edge: Any  # uint64[], (state << 8 | byte) << 28 | target, or all ones
-    edge_first: Any  # int64[M+1], the table of a machine, a power of two of places
-    edge_shift: Any  # uint64[M], 64 - log2 of its size
-    exits: Any  # uint32[S]
-    failure: Any  # int32[2S]: state to go on from; needle that ends here, by failures too, or -1
-    shorter: Any  # int32[P], the next needle that ends where this one ends, or -1
-    begins_at: Any  # int64[M], the part of `begins` of a machine
-    begins: Any  # uint8[], FILTER_SIZE each, by three classes: bits of classes & 7 that may come fourth
-    folds: Any  # uint8[M]
-    output_start: Any  # int32[P+1]
-    output: Any  # int32[], what a needle tells
+    edge: U8  # (state << 8 | byte) << 28 | target, or all ones
+    edge_first: I8  # [M+1], the table of a machine, a power of two of places
+    edge_shift: U8  # [M], 64 - log2 of its size
+    exits: U4  # [S]
+    failure: I4  # [2S]: state to go on from; needle that ends here, by failures too, or -1
+    shorter: I4  # [P], the next needle that ends where this one ends, or -1
+    begins_at: I8  # [M], the part of `begins` of a machine
+    begins: U1  # FILTER_SIZE each, by three classes: bits of classes & 7 that may come fourth
+    folds: U1  # [M]
+    output_start: I4  # [P+1]
+    output: I4  # what a needle tells
 
 
 @leaf
-def edge_place(edge: Any, table: Any, state: Any, byte: Any) -> Any:
+def edge_place(edge: U8, table: tuple[int, int, Word], state: int, byte: int) -> Word:
     """Return the place of the edge from `state` by `byte`, or the free place where it would be.
 
     `table` = (first place, last place, shift) of the machine.
     """
     first, last, shift = table
-    key = (np.uint64(state) << _BYTE_BITS) | np.uint64(byte)
+    key = (uint64(state) << _BYTE_BITS) | uint64(byte)
     at = Index(first) + Index((key * MIX_A) >> shift)
     while edge[at] != _FREE and (edge[at] >> _STATE_BITS) != key:
         at = Index(first) if at == Index(last) else at + _ONE
@@ -85,31 +85,33 @@ def edge_place(edge: Any, table: Any, state: Any, byte: Any) -> Any:
 
 
 @leaf
-def mask_bit(byte: np.int64) -> np.int64:
+def mask_bit(byte: int) -> int:
     """Return the bit of `exits` that is set if the hash table has an edge by this byte."""
-    return 1 << _MASK_SHIFT + np.int64(np.uint64(byte) % _MASK_BITS)
+    return 1 << _MASK_SHIFT + int64(uint64(byte) % _MASK_BITS)
 
 
 @leaf
-def next_state(edge: Any, exits: Any, table: Any, state: Any, byte: Any) -> Any:
+def next_state(edge: U8, exits: U4, table: tuple[int, int, Word], state: int, byte: int) -> int:
     """Return the target of an edge, or NO_STATE."""
-    word = np.int64(exits[Index(state)])
+    word = int64(exits[Index(state)])
     if word & NEXT_MASK == HAS_NEXT | byte:
         return state + 1
     if word & mask_bit(byte) == 0:
-        return np.int64(NO_STATE)
+        return int64(NO_STATE)
     found = edge[edge_place(edge, table, state, byte)]
-    return np.int64(NO_STATE) if found == _FREE else np.int64(found & _STATE_MASK)
+    return int64(NO_STATE) if found == _FREE else int64(found & _STATE_MASK)
 
 
 @leaf
-def table_of(machine: Any, edge_first: Any, edge_shift: Any) -> Any:
+def table_of(machine: int, edge_first: I8, edge_shift: U8) -> tuple[int, int, Word]:
     """Return (first place, last place, shift) of the edges of a machine."""
     return edge_first[machine], edge_first[machine + 1] - 1, edge_shift[machine]
 
 
 @kernel
-def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
+def grow_tries(
+    needles: tuple[U1, I8, I4], edges: tuple[U8, I8, U8, U4], trie: tuple[I4, U1, I4, I4, I4]
+) -> int:
     """Enter needles into tries, one trie per machine.
 
     ========  ===============================================================================  ======
@@ -129,15 +131,15 @@ def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
     data, offset, machine = needles
     edge, edge_first, edge_shift, exits = edges
     parent, byte_of, depth, end, root = trie
-    count = np.int64(edge_shift.shape[0])
+    count = int64(edge_shift.shape[0])
     for at in range(count):
         parent[at], byte_of[at], depth[at], end[at], root[at] = -1, 0, 0, NO_NEEDLE, at
     for needle in range(machine.shape[0]):
-        first = np.int64(machine[needle])
+        first = int64(machine[needle])
         state = first
         table = table_of(first, edge_first, edge_shift)
         for at in range(offset[needle], offset[needle + 1]):
-            byte = np.int64(data[at])
+            byte = int64(data[at])
             target = next_state(edge, exits, table, state, byte)
             if target == NO_STATE:
                 target = count
@@ -145,8 +147,8 @@ def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
                     exits[state] |= HAS_NEXT | byte
                 else:
                     exits[state] |= mask_bit(byte)
-                    key = (np.uint64(state) << _BYTE_BITS) | np.uint64(byte)
-                    edge[edge_place(edge, table, state, byte)] = (key << _STATE_BITS) | np.uint64(target)
+                    key = (uint64(state) << _BYTE_BITS) | uint64(byte)
+                    edge[edge_place(edge, table, state, byte)] = (key << _STATE_BITS) | uint64(target)
                 parent[count], byte_of[count], depth[count] = state, byte, depth[state] + 1
                 end[count], root[count] = NO_NEEDLE, first
                 count += 1
@@ -156,7 +158,9 @@ def grow_tries(needles: Any, edges: Any, trie: Any) -> Any:
 
 
 @kernel
-def link_states(order: Any, trie: Any, edges: Any, failure: Any, shorter: Any) -> None:
+def link_states(
+    order: I4, trie: tuple[I4, U1, I4, I4, I4], edges: tuple[U8, I8, U8, U4], failure: I4, shorter: I4
+) -> None:
     """Set where each state fails to, and which needles end in it.
 
     ========  =========================================================  ===
@@ -171,21 +175,21 @@ def link_states(order: Any, trie: Any, edges: Any, failure: Any, shorter: Any) -
     edge, edge_first, edge_shift, exits = edges
     for at in range(order.shape[0]):
         state = order[at]
-        found = np.int64(root[state])
+        found = int64(root[state])
         if depth[state] == 0:
             failure[2 * state], failure[2 * state + 1] = state, NO_NEEDLE
             continue
         if depth[state] > 1:
-            table = table_of(np.int64(root[state]), edge_first, edge_shift)
-            candidate = np.int64(failure[2 * parent[state]])
+            table = table_of(int64(root[state]), edge_first, edge_shift)
+            candidate = int64(failure[2 * parent[state]])
             while True:
-                target = next_state(edge, exits, table, candidate, np.int64(byte_of[state]))
+                target = next_state(edge, exits, table, candidate, int64(byte_of[state]))
                 if target != NO_STATE:
                     found = target
                     break
                 if depth[candidate] == 0:
                     break
-                candidate = np.int64(failure[2 * candidate])
+                candidate = int64(failure[2 * candidate])
         failure[2 * state] = found
         inherited = failure[2 * found + 1]
         if end[state] == NO_NEEDLE:
@@ -196,45 +200,45 @@ def link_states(order: Any, trie: Any, edges: Any, failure: Any, shorter: Any) -
 
 
 @leaf
-def folded_char(data: Any, at: Any, lead: Any, folding: Any) -> Any:
+def folded_char(data: U1, at: int, lead: int, folding: Folding) -> tuple[int, int, int]:
     """Return (chunk, size, next): the folded character at `at` as UTF-8, first byte lowest.
 
     It is one beyond ASCII, `lead` its first byte.
     """
-    second = np.int64(data[at + 1]) & 0x3F
+    second = int64(data[at + 1]) & 0x3F
     if lead < 0xE0:
         code = ((lead & 0x1F) << 6) | second
         stop = at + 2
     elif lead < 0xF0:
-        code = ((lead & 0x0F) << 12) | (second << 6) | (np.int64(data[at + 2]) & 0x3F)
+        code = ((lead & 0x0F) << 12) | (second << 6) | (int64(data[at + 2]) & 0x3F)
         stop = at + 3
     else:
-        code = ((lead & 0x07) << 18) | (second << 12) | ((np.int64(data[at + 2]) & 0x3F) << 6)
-        code |= np.int64(data[at + 3]) & 0x3F
+        code = ((lead & 0x07) << 18) | (second << 12) | ((int64(data[at + 2]) & 0x3F) << 6)
+        code |= int64(data[at + 3]) & 0x3F
         stop = at + 4
     number = code >> PAGE_BITS
     if number < folding.page.shape[0] and folding.page[number] >= 0:
-        code = np.int64(folding.folded[(np.int64(folding.page[number]) << PAGE_BITS) | (code & 0xFF)])
+        code = int64(folding.folded[(int64(folding.page[number]) << PAGE_BITS) | (code & 0xFF)])
     if code < 0x80:
-        return code, np.int64(1), stop
+        return code, int64(1), stop
     lowest = 0x80 | code & 0x3F
     if code < 0x800:
-        return (0xC0 | code >> 6) | lowest << 8, np.int64(2), stop
+        return (0xC0 | code >> 6) | lowest << 8, int64(2), stop
     middle = 0x80 | code >> 6 & 0x3F
     if code < 0x10000:
-        return (0xE0 | code >> 12) | middle << 8 | lowest << 16, np.int64(3), stop
+        return (0xE0 | code >> 12) | middle << 8 | lowest << 16, int64(3), stop
     chunk = (0xF0 | code >> 18) | (0x80 | code >> 12 & 0x3F) << 8
-    return chunk | middle << 16 | lowest << 24, np.int64(4), stop
+    return chunk | middle << 16 | lowest << 24, int64(4), stop
 
 
 @leaf
-def passes(mask: Any, class_after: Any) -> Any:
+def passes(mask: int, class_after: Word) -> bool:
     """Say whether some needle that begins so may go on with a character of this class."""
-    return (np.int64(mask) >> (np.int64(class_after) & 7)) & 1 != 0
+    return (int64(mask) >> (int64(class_after) & 7)) & 1 != 0
 
 
 @leaf
-def skip_ahead(data: Any, at: Any, stop: Any, base: Any, begins: Any, class_of: Any) -> Any:
+def skip_ahead(data: U1, at: int, stop: int, base: int, begins: U1, class_of: U1) -> int:
     """Return the next place from `at` on where a needle may begin; the last two bytes always are such.
 
     Four places at a time: looking at them one after the other takes three times as long.
@@ -254,13 +258,13 @@ def skip_ahead(data: Any, at: Any, stop: Any, base: Any, begins: Any, class_of: 
         at_3 = begins[begin + (fourth << _TWICE | fifth << _ONCE | sixth)]
         if (at_0 | at_1 | at_2 | at_3) != 0:
             if passes(at_0, fourth):
-                return np.int64(here)
+                return int64(here)
             if passes(at_1, fifth):
-                return np.int64(here + _ONE)
+                return int64(here + _ONE)
             if passes(at_2, sixth):
-                return np.int64(here + _TWO)
+                return int64(here + _TWO)
             if passes(at_3, Index(class_of[data[here + _SIX]])):
-                return np.int64(here + _THREE)
+                return int64(here + _THREE)
         first, second = fifth, sixth
         here += _FOUR
     while here + _TWO < last:
@@ -269,11 +273,18 @@ def skip_ahead(data: Any, at: Any, stop: Any, base: Any, begins: Any, class_of: 
             break
         first, second = second, third
         here += _ONE
-    return np.int64(here)
+    return int64(here)
 
 
 @leaf
-def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: Any, out: Any) -> Any:
+def search_text(
+    text: tuple[U1, int, int],
+    machine: int,
+    machines: Machines,
+    folding: Folding,
+    stamps: tuple[I8, int],
+    out: tuple[I4, int],
+) -> int:
     """Append what the needles found in a text tell to `out` = (output int32[], count so far).
 
     =========  ==============================================================================  ======
@@ -294,10 +305,10 @@ def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: An
     told, stamp = stamps
     found, count = out
     edge, exits, failure = machines.edge, machines.exits, machines.failure
-    table = table_of(np.int64(machine), machines.edge_first, machines.edge_shift)
-    root, is_folding = np.int64(machine), machines.folds[machine] != 0
-    state, at = np.int64(machine), np.int64(start)
-    chunk, size, is_last = np.int64(START_BYTE), np.int64(1), False
+    table = table_of(int64(machine), machines.edge_first, machines.edge_shift)
+    root, is_folding = int64(machine), machines.folds[machine] != 0
+    state, at = int64(machine), int64(start)
+    chunk, size, is_last = int64(START_BYTE), int64(1), False
     while True:
         for _ in range(size):
             byte = chunk & 0xFF
@@ -306,7 +317,7 @@ def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: An
                 target = next_state(edge, exits, table, state, byte)
                 if target != NO_STATE or state == root:
                     break
-                state = np.int64(failure[Index(2 * state)])
+                state = int64(failure[Index(2 * state)])
             state = root if target == NO_STATE else target
             needle = failure[Index(2 * state + 1)]
             while needle != NO_NEEDLE and told[needle] != stamp:
@@ -319,15 +330,15 @@ def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: An
             break
         if state == root:
             at = skip_ahead(data, at, stop, machines.begins_at[machine], machines.begins, folding.class_of)
-        size = np.int64(1)
+        size = int64(1)
         if at >= stop:
-            chunk, is_last = np.int64(STOP_BYTE), True
+            chunk, is_last = int64(STOP_BYTE), True
             continue
-        chunk = np.int64(data[at])
+        chunk = int64(data[at])
         if not is_folding:
             at += 1
         elif chunk < 0x80:
-            chunk = np.int64(folding.lower[chunk])
+            chunk = int64(folding.lower[chunk])
             at += 1
         else:
             chunk, size, at = folded_char(data, at, chunk, folding)

@@ -9,12 +9,12 @@ LIKE is made here (`like`).
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import numpy as np
-
+from pubsub_cluster.language.arrays import I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
-from pubsub_cluster.workers.kernels.strings.automaton import search_text
+from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
+from pubsub_cluster.workers.kernels.strings.automaton import Folding, Machines, search_text
 from pubsub_cluster.workers.kernels.strings.like import FAILS, HOLDS, NO_PATTERN, confirm_like
 from pubsub_cluster.workers.kernels.text import MIX_A, hash_of, same_tails, word_of
 
@@ -22,42 +22,52 @@ TEXT_COUNT, HEAP_USED, STAMP = 0, 1, 2
 NO_GROUP, NO_MACHINE = -1, -1
 
 
+class TextRows(NamedTuple):
+    """The strings to search: row i is ``data[start[i]:stop[i]]``."""
+
+    event: I4
+    group: I4  # NO_GROUP: only ANY ATTRIBUTE predicates apply
+    start: I8
+    stop: I8
+    data: U1
+
+
 class Groups(NamedTuple):
     """The text predicates of G attributes; the last group may be that of any attribute."""
 
-    machine: Any  # int32[2G], folded and exact, or NO_MACHINE
-    always_start: Any  # int32[G+1]
-    always: Any  # int32[], outputs of every text
-    is_slow: Any  # uint8[G], whether some test is made on every text
-    known_max: Any  # int64[G], size of the largest text that is looked up, -1 for none
-    kept_max: Any  # int64[G], size of the largest text that is kept when nothing was prompted
-    output_max: Any  # int64[G]
-    like_start: Any  # int64[], by prompted bit: its pattern in `like`, or NO_PATTERN
-    like: Any  # uint8[]
+    machine: I4  # [2G], folded and exact, or NO_MACHINE
+    always_start: I4  # [G+1]
+    always: I4  # outputs of every text
+    is_slow: U1  # [G], whether some test is made on every text
+    known_max: I8  # [G], size of the largest text that is looked up, -1 for none
+    kept_max: I8  # [G], size of the largest text that is kept when nothing was prompted
+    output_max: I8  # [G]
+    like_start: I8  # by prompted bit: its pattern in `like`, or NO_PATTERN
+    like: U1
 
 
 class TextTable(NamedTuple):
     """Texts seen before, m at most, and the bits of each; a power of two of slots, at least 2m."""
 
-    slot: Any  # int32[], number of a text or -1
-    group: Any  # int32[m]
-    word: Any  # uint64[m]
-    start: Any  # int64[m], in heap
-    stop: Any  # int64[m]
-    heap: Any  # uint8[]
-    bit_start: Any  # int64[m+1]
-    bit: Any  # int32[]
-    state: Any  # int64[3]: texts, bytes of the heap used, last stamp given to a text
+    slot: I4  # number of a text or -1
+    group: I4  # [m]
+    word: U8  # [m]
+    start: I8  # [m], in heap
+    stop: I8  # [m]
+    heap: U1
+    bit_start: I8  # [m+1]
+    bit: I4
+    state: I8  # [3]: texts, bytes of the heap used, last stamp given to a text
 
 
 @leaf
-def find_text(table: Any, text: Any, group: Any, word: Any, seed: Any) -> Any:
+def find_text(table: TextTable, text: tuple[U1, int, int], group: int, word: Word, seed: Word) -> int:
     """Return the slot where a text of a group is or would be, given its word."""
     data, start, stop = text
     size = stop - start
     mask = table.slot.shape[0] - 1
-    own_seed = seed ^ (np.uint64(group) * MIX_A)
-    at = np.int64(hash_of(data, start, stop, word, own_seed) >> np.uint64(33)) & mask
+    own_seed = seed ^ (uint64(group) * MIX_A)
+    at = int64(hash_of(data, start, stop, word, own_seed) >> uint64(33)) & mask
     number = table.slot[at]
     while number >= 0:
         if (
@@ -73,7 +83,7 @@ def find_text(table: Any, text: Any, group: Any, word: Any, seed: Any) -> Any:
 
 
 @leaf
-def has_room(table: Any, size: Any, bit_count: Any) -> Any:
+def has_room(table: TextTable, size: int, bit_count: int) -> bool:
     """Say whether one more text fits."""
     count = table.state[TEXT_COUNT]
     return (
@@ -84,7 +94,14 @@ def has_room(table: Any, size: Any, bit_count: Any) -> Any:
 
 
 @leaf
-def keep_text(table: Any, text: Any, group: Any, place: Any, word: Any, found: Any) -> None:
+def keep_text(
+    table: TextTable,
+    text: tuple[U1, int, int],
+    group: int,
+    place: int,
+    word: Word,
+    found: tuple[I4, int, int],
+) -> None:
     """Enter a text, for which there is room, in slot `place`, with `found` = (bit int32[], from, to)."""
     data, start, stop = text
     bit, first, last = found
@@ -105,7 +122,7 @@ def keep_text(table: Any, text: Any, group: Any, place: Any, word: Any, found: A
 
 
 @kernel
-def keep_texts(table: Any, texts: Any, bits: Any, seed: Any) -> Any:
+def keep_texts(table: TextTable, texts: tuple[U1, I8, I4], bits: tuple[I4, I8], seed: Word) -> int:
     """Enter texts that are not in the table.
 
     ========  ============================================================  ======
@@ -125,7 +142,7 @@ def keep_texts(table: Any, texts: Any, bits: Any, seed: Any) -> Any:
     for at in range(group.shape[0]):
         text = data, offset[at], offset[at + 1]
         word = word_of(data, offset[at], offset[at + 1])
-        own_group = np.int64(group[at])
+        own_group = int64(group[at])
         place = find_text(table, text, own_group, word, seed)
         if table.slot[place] < 0:
             if not has_room(table, offset[at + 1] - offset[at], bit_offset[at + 1] - bit_offset[at]):
@@ -136,8 +153,15 @@ def keep_texts(table: Any, texts: Any, bits: Any, seed: Any) -> Any:
 
 @kernel
 def find_bits(
-    rows: Any, groups: Any, machines: Any, folding: Any, table: Any, scalars: Any, out: Any, slow: Any
-) -> Any:
+    rows: TextRows,
+    groups: Groups,
+    machines: Machines,
+    folding: Folding,
+    table: TextTable,
+    scalars: tuple[int, int, int, int, int, Word],
+    out: tuple[I4, I4],
+    slow: tuple[I8, I4, I4, I8],
+) -> tuple[int, int, int, int, int]:
     """Find the bits of the texts from a row on.
 
     =========  ===============================================================================  ======
@@ -167,20 +191,20 @@ def find_bits(
     first, turn, count, slow_count, any_group, seed = scalars
     out_event, out_bit = out
     told, slow_row, slow_group, span = slow
-    count, slow_count = np.int64(count), np.int64(slow_count)
-    turn = np.int64(turn)
+    count, slow_count = int64(count), int64(slow_count)
+    turn = int64(turn)
     for row in range(first, event.shape[0]):
         text = data, start[row], stop[row]
         size = stop[row] - start[row]
         while turn < 2:
-            group = np.int64(row_group[row] if turn == 0 else any_group)
+            group = int64(row_group[row] if turn == 0 else any_group)
             turn += 1
             if group == NO_GROUP:
                 continue
             if count + groups.output_max[group] > out_bit.shape[0]:
                 return OVERFLOW, row, turn - 1, count, slow_count
             is_known = size <= groups.known_max[group]
-            place, word = np.int64(0), np.uint64(0)
+            place, word = int64(0), uint64(0)
             if is_known:
                 word = word_of(data, start[row], stop[row])
                 place = find_text(table, text, group, word, seed)
@@ -224,12 +248,12 @@ def find_bits(
                 slow_count += 1
             elif is_kept:
                 keep_text(table, text, group, place, word, (out_bit, before, count))
-        turn = np.int64(0)
-    return OK, np.int64(event.shape[0]), np.int64(0), count, slow_count
+        turn = int64(0)
+    return OK, int64(event.shape[0]), int64(0), count, slow_count
 
 
 @kernel
-def arrange_bits(pairs: Any, seen: Any, stamp: Any, bit_start: Any, bit: Any) -> Any:
+def arrange_bits(pairs: tuple[I4, I4], seen: I8, stamp: int, bit_start: I8, bit: I4) -> int:
     """Sort bits by event and drop repeats, and the outputs that are no bits.
 
     =========  ==================================================================  ======
@@ -257,7 +281,7 @@ def arrange_bits(pairs: Any, seen: Any, stamp: Any, bit_start: Any, bit: Any) ->
             bit[bit_start[event[at]]] = value[at]
             bit_start[event[at]] += 1
     # Each start is now where its event stops.
-    kept, first = np.int64(0), np.int64(0)
+    kept, first = int64(0), int64(0)
     for number in range(event_count):
         last = bit_start[number]
         bit_start[number] = kept

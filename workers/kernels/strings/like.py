@@ -7,10 +7,9 @@ of the text's size, and the few tests that run out are left to the linear search
 
 from __future__ import annotations
 
-import numpy as np
-
 from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char
 from pubsub_cluster.workers.kernels.tables import Index
 
@@ -79,11 +78,11 @@ def confirm_like(text: tuple[U1, int, int], patterns: U1, place: int, folding: F
         elif wanted == ONE_CHARACTER:
             at, place = next_character(data, at), place + 1
         else:
-            chunk, size = np.int64(data[at]), np.int64(1)
+            chunk, size = int64(data[at]), int64(1)
             if ignores_case and chunk >= 0x80:
                 chunk, size, at = folded_char(data, at, chunk, folding)
             else:
-                chunk, at = np.int64(folding.lower[chunk]) if ignores_case else chunk, at + 1
+                chunk, at = int64(folding.lower[chunk]) if ignores_case else chunk, at + 1
             while size > 0 and patterns[place] == chunk & 0xFF:
                 chunk, size, place = chunk >> 8, size - 1, place + 1
             if size > 0:
