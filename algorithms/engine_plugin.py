@@ -24,7 +24,7 @@ from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.kernels._jit import compile_together
+from pubsub_cluster.workers.kernels._jit import compile_cooperatively
 from pubsub_cluster.workers.matching.engine import MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 
@@ -109,7 +109,7 @@ class MatcherEngine(MatchEngine):
                 assert self.read(payload.header, payload.buffers).raw.attributes
             self._names.numbers_of(["a"])
 
-        compile_together({f"matcher-{self._name}": self._match_sample, "read": read})
+        compile_cooperatively({f"matcher-{self._name}": self._match_sample, "read": read})
 
     def _match_sample(self) -> None:
         matcher = self._matcher

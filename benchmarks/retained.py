@@ -27,7 +27,7 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import Payload, payload_from_columns, payload_from_json
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT
-from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, told_as_json
+from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, matches_as_json
 
 EVENTS = 100_000
 BATCH_EVENTS = 1_000
@@ -101,7 +101,7 @@ def measure(name: str) -> Iterator[Figure]:
     for form in wanted:
         begin = time.perf_counter()
         count, told = store.matching(form, 1, 1, RETAINED_DEFAULT)
-        told_as_json(told)
+        matches_as_json(told)
         times.append(1_000 * (time.perf_counter() - begin))
         found += count
         answers.append((count, [int(one.batch.batch_id) + one.event_idx for one in told]))

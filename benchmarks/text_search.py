@@ -30,8 +30,9 @@ from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers.log_files import read_blocks
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
+from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.cache import TextCache
-from pubsub_cluster.workers.strings.search import TextRows, TextSearch
+from pubsub_cluster.workers.strings.search import TextSearch
 
 ATTRIBUTES = ("CommandLine", "Image", "TargetObject", "Hashes", "ContextInfo")
 EVENT_STEP = 10
@@ -98,7 +99,7 @@ def own(problem: Problem) -> Pass:
 
     def run() -> Iterable[tuple[int, int]]:
         search._cache = TextCache()
-        search._told[:] = 0
+        search._stamps[:] = 0
         texts, needles = search.find(rows)
         return zip(texts, needles, strict=True)
 

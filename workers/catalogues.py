@@ -50,7 +50,7 @@ class Catalogues:
         """Return the catalogue of an attached generation."""
         return self._of[generation]
 
-    def alone_of(self, generation: int) -> Catalogue | None:
+    def unshared(self, generation: int) -> Catalogue | None:
         """Return the catalogue of a generation unless it is unknown, or another one is over the same."""
         mine = self._of.get(generation)
         is_shared = any(other is mine for number, other in self._of.items() if number != generation)

@@ -35,15 +35,15 @@ from pubsub_cluster.workers.state import (
     Forget,
     MapLayout,
     Match,
+    SetSchema,
     Stop,
-    TakeSchema,
     UnmapLayout,
     WorkerMachine,
     WritePage,
 )
 from pubsub_cluster.workers.swap import SwapWork
 
-LOOKUPS_TOLD_MAX = 256
+LOOKUPS_REPORTED_MAX = 256
 OBSERVE_INTERVAL_US = 1_000_000
 COUNT_INTERVAL_US = 10_000
 OBSERVED_EVENTS = 16
@@ -74,11 +74,11 @@ class WorkerLoop:
     """
 
     def __init__(
-        self, endpoint: str, worker_idx: int, pinned_cpu: int | None, is_gentle: bool = False
+        self, endpoint: str, worker_idx: int, pinned_cpu: int | None, is_low_priority: bool = False
     ) -> None:
         self._worker_idx = worker_idx
         self._pinned_cpu = pinned_cpu
-        self._is_gentle = is_gentle
+        self._is_low_priority = is_low_priority
         self._context = zmq.Context()
         self._socket = self._context.socket(zmq.DEALER)
         self._socket.setsockopt(zmq.LINGER, 0)
@@ -92,33 +92,33 @@ class WorkerLoop:
         self._observe_at_us = 0
         self._count_at_us = 0
         self._counted_ns = 0
-        self._beat_at_s = 0.0
+        self._heartbeat_at_s = 0.0
         self._has_freed = False
 
     def run(self) -> int:
         """Serve until told to stop."""
         keep_memory()
-        self._say(wire.Hello(self._worker_idx, os.getpid()))
+        self._send(wire.Hello(self._worker_idx, os.getpid()))
         while self._running:
             try:
                 body = self._socket.recv(zmq.NOBLOCK if self._swap.is_pending else 0)
             except zmq.Again:  # nothing for so long, or for now
-                self._beat()
+                self._heartbeat()
                 self._unmap(self._swap.idle(self._forget_pages))
             else:
                 for action in self._machine.receive(wire.decode_to_worker(body)):
                     self._do(action)
             for attached in self._swap.work():
-                self._say(attached)
+                self._send(attached)
         self._context.destroy(linger=0)
         return 0
 
-    def _beat(self) -> None:
+    def _heartbeat(self) -> None:
         """Say that nothing is wrong, but no more often than is needed: between the slices of a swap, too."""
         now_s = time.monotonic()
-        if not self._swap.is_pending or now_s >= self._beat_at_s:
-            self._beat_at_s = now_s + HEARTBEAT_S
-            self._say(wire.Heartbeat())
+        if not self._swap.is_pending or now_s >= self._heartbeat_at_s:
+            self._heartbeat_at_s = now_s + HEARTBEAT_S
+            self._send(wire.Heartbeat())
             if self._counted_ns:  # configured
                 self._count_busy(now_us())
         if self._has_freed and not self._swap.is_pending:  # there was nothing to do for a second
@@ -134,12 +134,12 @@ class WorkerLoop:
                 self._write_page(action)
             case Configure(setup):
                 self._configure(setup)
-            case TakeSchema(schema):
+            case SetSchema(schema):
                 self._engine.schema = self._schema = Schema.from_json(schema)
             case MapLayout(message):
                 self._map_layout(message)
             case UnmapLayout(generation):
-                self._unmap(self._swap.let_go(generation))
+                self._unmap(self._swap.retire(generation))
             case Forget(task_id):
                 del self._answers[task_id]
             case Stop():
@@ -152,7 +152,7 @@ class WorkerLoop:
             counts = CatalogueCounts(*message.base_counts)
             catalogue = self._catalogues.attach(message.generation, message.catalogue_segment)
             self._engine.attach_layout(message.generation, layout, counts, mine, catalogue)
-            lookups = self._engine.lookups(message.generation)[:LOOKUPS_TOLD_MAX]
+            lookups = self._engine.lookups(message.generation)[:LOOKUPS_REPORTED_MAX]
             shard = self._setup.shard_idx, self._setup.shard_count
             attached = wire.LayoutAttached(message.generation, lookups)
             self._swap.add(attached, self._engine, shard, message.catalogue_segment)
@@ -160,12 +160,12 @@ class WorkerLoop:
             log.exception("generation %d cannot be mapped", message.generation)
             self._engine.drop_layout(message.generation)
             self._catalogues.drop(message.generation)
-            self._say(wire.LayoutRefused(message.generation, error_body(error)))
+            self._send(wire.LayoutRefused(message.generation, error_body(error)))
 
     def _forget_pages(self, generation: int) -> Iterator[None]:
         if (layout := self._engine.layout(generation)) is not None:  # None: it could not be mapped
             yield from forget_pages(layout.info)
-        if (catalogue := self._catalogues.alone_of(generation)) is not None:
+        if (catalogue := self._catalogues.unshared(generation)) is not None:
             yield from forget_pages(catalogue.reader.columns.handle)
 
     def _unmap(self, generations: list[int]) -> None:
@@ -184,11 +184,11 @@ class WorkerLoop:
         self._slots = ResultSlots.attach(setup.results_segment)
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
         self._catalogues = Catalogues(setup.catalogue_segment)
-        gently(self._warm_up) if self._is_gentle else self._warm_up()
+        gently(self._warm_up) if self._is_low_priority else self._warm_up()
         gc.freeze()  # a compiler's modules stay: looking through them would hold a batch up for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()
-        self._say(wire.Ready((now_us() - started_us) // 1_000, self._pinned_cpu))
+        self._send(wire.Ready((now_us() - started_us) // 1_000, self._pinned_cpu))
 
     def _warm_up(self) -> None:
         catalogue = self._catalogues.of(EMPTY_GENERATION)
@@ -212,7 +212,7 @@ class WorkerLoop:
                 self._counters.add("fallback_events", batch.fallback_count)
             refused = batch.refused
             decoded_us = now_us()
-            self._swap.saw(catalogue.name, counts, task.version)
+            self._swap.note_batch(catalogue.name, counts, task.version)
             result = self._engine.match_batch(
                 batch,
                 task.generation,
@@ -230,7 +230,7 @@ class WorkerLoop:
             if not isinstance(error, PubSubError):
                 log.exception("task %d failed", task.task_id)
             self._machine.failed(task.task_id)
-            self._say(wire.TaskFailed(task.task_id, error_body(error)))
+            self._send(wire.TaskFailed(task.task_id, error_body(error)))
             return
         first_page = {
             "refused": {event_idx: error.to_dict() for event_idx, error in refused.items()},
@@ -258,7 +258,7 @@ class WorkerLoop:
     def _observe(self, batch: EventBatch, generation: int) -> None:
         """Tell what a few events of a batch took; before its answer, which gives its chunk to another."""
         seen = self._engine.observe(batch, generation, OBSERVED_EVENTS)
-        self._say(wire.Observed(generation, seen.event_count, seen.work.reshape(-1).tolist()))
+        self._send(wire.Observed(generation, seen.event_count, seen.work.reshape(-1).tolist()))
 
     def _write_page(self, action: WritePage) -> None:
         answer = self._answers[action.task_id]
@@ -268,10 +268,10 @@ class WorkerLoop:
         facts: dict[str, Any] = {"refused": {}, "decode_us": 0, "base_us": 0, "delta_us": 0}
         if action.page_idx == 0:
             facts = answer.first_page
-        self._say(wire.Page(action.task_id, action.more, **facts))
+        self._send(wire.Page(action.task_id, action.more, **facts))
 
     @fault_point("worker.send")
-    def _say(self, message: wire.FromWorker) -> None:
+    def _send(self, message: wire.FromWorker) -> None:
         self._socket.send(wire.encode(message))
 
 

@@ -13,7 +13,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.calibration.measure import measure_steps
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
-from pubsub_cluster.workers.events.line_prefilter import LineSieve
+from pubsub_cluster.workers.events.line_prefilter import LinePrefilter
 from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
@@ -74,7 +74,7 @@ def run_matching_kernels() -> None:
 def _run_kernels(matchers: Iterable[str]) -> None:
     run_matching_kernels()
     lines = [b'{"a":"text"}']
-    LineSieve([b"text"]).passing(lines)
+    LinePrefilter([b"text"]).passing(lines)
     LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project(lines)
     measure_steps(scale=0.01)
     for name in matchers:

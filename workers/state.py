@@ -21,7 +21,7 @@ class Configure:
 
 
 @dataclass(frozen=True, slots=True)
-class TakeSchema:
+class SetSchema:
     """Read later batches by this schema."""
 
     schema: dict[str, Any]
@@ -70,7 +70,7 @@ class Stop:
     """Leave."""
 
 
-Action: TypeAlias = Configure | TakeSchema | MapLayout | UnmapLayout | Match | WritePage | Forget | Stop
+Action: TypeAlias = Configure | SetSchema | MapLayout | UnmapLayout | Match | WritePage | Forget | Stop
 
 
 @dataclass(slots=True)
@@ -99,7 +99,7 @@ class WorkerMachine:
         if not self.configured:
             raise AssertionError(f"{type(message).__name__} before the setup")
         if isinstance(message, wire.SchemaExtended):
-            return [TakeSchema(message.schema)]
+            return [SetSchema(message.schema)]
         if isinstance(message, wire.AttachLayout):
             return [MapLayout(message)]
         if isinstance(message, wire.DropLayout):

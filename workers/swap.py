@@ -32,7 +32,7 @@ class SwapWork:
         """Whether there is something to do."""
         return bool(self._waiting or self._unneeded)
 
-    def saw(self, catalogue: str, counts: CatalogueCounts, version: int) -> None:
+    def note_batch(self, catalogue: str, counts: CatalogueCounts, version: int) -> None:
         """Take note of what a batch is bound to: generations are made ready for batches like it.
 
         Parameters
@@ -64,7 +64,7 @@ class SwapWork:
         """
         self._waiting.append((attached, engine, shard, catalogue))
 
-    def let_go(self, generation: int) -> list[int]:
+    def retire(self, generation: int) -> list[int]:
         """Take note of a generation that no batch needs any more; return the one to be unmapped instead.
 
         A worker that is never idle holds one of them, and not all that have ever been.

@@ -22,7 +22,7 @@ import orjson
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
-from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LineSieve
+from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LinePrefilter
 
 GATE_ATTRIBUTES_MAX = 3
 GATE_SHARE_MIN = 0.1
@@ -41,7 +41,7 @@ class AnyAttributeFilter:
         self._test = compile_line_filter(atoms)
         literals = line_literals(atoms)
         is_useful = literals and min(map(len, literals)) >= LITERAL_BYTES_MIN
-        self._prefilter = LineSieve(literals) if literals and is_useful else None
+        self._prefilter = LinePrefilter(literals) if literals and is_useful else None
         self._is_empty = not atoms
 
     def passing(self, lines: Sequence[bytes]) -> list[bool]:

@@ -28,7 +28,7 @@ def test_what_is_said_of_a_batch_and_when(monkeypatch: Any) -> None:
     """
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
-    monkeypatch.setattr(loop, "_say", said.append)
+    monkeypatch.setattr(loop, "_send", said.append)
     batch = SimpleNamespace(refused={}, event_count=1)
     result = MatchResult(np.array([0, 1]), np.array([7], np.int32), 0)
     engine = SimpleNamespace(
@@ -61,7 +61,7 @@ def test_a_worker_is_heard_of_while_it_makes_a_swap_ready(monkeypatch: Any) -> N
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
     now_s = 0.0
-    monkeypatch.setattr(loop, "_say", said.append)
+    monkeypatch.setattr(loop, "_send", said.append)
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
 
     def work() -> list[Any]:
@@ -81,7 +81,7 @@ def test_a_layout_that_cannot_be_mapped_is_said_and_the_worker_goes_on(monkeypat
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
     dropped: list[int] = []
-    monkeypatch.setattr(loop, "_say", said.append)
+    monkeypatch.setattr(loop, "_send", said.append)
     monkeypatch.setattr(loop, "_engine", SimpleNamespace(drop_layout=dropped.append), raising=False)
     monkeypatch.setattr(loop, "_catalogues", SimpleNamespace(drop=dropped.append), raising=False)
     loop._machine.receive(SETUP)
@@ -122,7 +122,7 @@ def idle_loop(monkeypatch: Any) -> Iterator[WorkerLoop]:
 
     monkeypatch.setattr(Catalogues, "_map", staticmethod(mapped))
     monkeypatch.setattr(loop, "_socket", SimpleNamespace(recv=nothing))
-    monkeypatch.setattr(loop, "_say", lambda message: None)
+    monkeypatch.setattr(loop, "_send", lambda message: None)
     monkeypatch.setattr(loop, "_catalogues", Catalogues("catalogue"), raising=False)
     engine = MatchEngine(loop._catalogues.of(0).reader)
     monkeypatch.setattr(loop, "_engine", engine, raising=False)

@@ -31,8 +31,8 @@ def test_attached_is_said_after_the_last_slice() -> None:
     assert swap.is_pending
     assert swap.work() == [first] and not asked
     newest = NO_COUNTS._replace(rows=9)
-    swap.saw("c1", newest, 7)
-    swap.saw("c1", NO_COUNTS._replace(rows=8), 5)
+    swap.note_batch("c1", newest, 7)
+    swap.note_batch("c1", NO_COUNTS._replace(rows=8), 5)
     swap.add(second, engine, (1, 2), "c1")
     assert [swap.work() for _ in range(3)] == [[], [], [second]]
     assert asked == 3 * [(2, newest, 1, 2, 7, SLICE_ROWS)]
@@ -40,7 +40,7 @@ def test_attached_is_said_after_the_last_slice() -> None:
     third = wire.LayoutAttached(3, [])
     swap.add(third, engine, (1, 2), "c2")
     assert swap.work() == [third] and len(asked) == 3, "counts of another epoch say nothing here"
-    swap.saw("c2", NO_COUNTS._replace(rows=2), 9)
+    swap.note_batch("c2", NO_COUNTS._replace(rows=2), 9)
     swap.add(third, engine, (1, 2), "c2")
     swap.work()
     assert asked[3:] == [(3, NO_COUNTS._replace(rows=2), 1, 2, 9, SLICE_ROWS)]
@@ -53,9 +53,9 @@ def pages(count: int) -> Callable[[int], Iterator[None]]:
 def test_a_generation_is_unmapped_when_nothing_else_is_to_be_done() -> None:
     """Or when the next one is no longer needed either."""
     swap = SwapWork()
-    assert swap.let_go(1) == [] and swap.is_pending
+    assert swap.retire(1) == [] and swap.is_pending
     assert swap.work() == [], "not between two batches"
-    assert swap.let_go(2) == [1] and swap.is_pending
+    assert swap.retire(2) == [1] and swap.is_pending
     assert swap.idle(pages(0)) == [2] and not swap.is_pending
     assert swap.idle(pages(0)) == []
 
@@ -73,10 +73,10 @@ def test_pages_are_forgotten_slice_by_slice(monkeypatch: pytest.MonkeyPatch) -> 
             yield
 
     swap = SwapWork()
-    swap.let_go(1)
+    swap.retire(1)
     assert swap.idle(forget) == [] and forgotten == [1, 1] and swap.is_pending
     assert swap.idle(forget) == [] and forgotten == 4 * [1]
-    assert swap.let_go(2) == [1], "at once, whatever is left"
+    assert swap.retire(2) == [1], "at once, whatever is left"
     assert [swap.idle(forget) for _ in range(3)] == [[], [], [2]]
     assert forgotten == [*4 * [1], *5 * [2]] and not swap.is_pending
 
@@ -112,6 +112,6 @@ def test_a_catalogue_is_forgotten_with_the_last_generation_over_it(monkeypatch: 
     catalogues = Catalogues("first")
     catalogues.attach(1, "first")
     catalogues.attach(2, "second")
-    assert catalogues.alone_of(1) is None and catalogues.alone_of(2) is catalogues.of(2)
+    assert catalogues.unshared(1) is None and catalogues.unshared(2) is catalogues.of(2)
     catalogues.drop(0)
-    assert catalogues.alone_of(1) is catalogues.of(1)
+    assert catalogues.unshared(1) is catalogues.of(1)

@@ -22,7 +22,7 @@ from pubsub_cluster.shm.index.blob import (
     UNIFORM_SHIFT,
 )
 from pubsub_cluster.workers.kernels.matching import calibration as kernels
-from pubsub_cluster.workers.kernels.tables import Facts, Kept, Tests, blobs_of
+from pubsub_cluster.workers.kernels.tables import EventFacts, Survivors, Tests, blobs_of
 
 REPETITIONS = 5
 EVENTS, WAYS, TABLES = 2_000, 64, 32
@@ -194,9 +194,9 @@ def _section_ns(random: np.random.Generator, blob: Any) -> float:
     none = np.zeros(0, np.int32)
     tests = Tests(none, np.zeros(1, np.int32), none)
     label = random.integers(SECTION_LABELS // 4, SECTION_LABELS // 2, WAYS).astype(np.int32)
-    facts = Facts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8))
+    facts = EventFacts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8))
     mark = np.zeros(MANY + 64, np.int64)
-    kept = Kept(np.zeros(MANY + 64, np.int32), mark.view(np.uint8), mark)
+    kept = Survivors(np.zeros(MANY + 64, np.int32), mark.view(np.uint8), mark)
     start = random.permutation(len(blob))[:SECTIONS_MAX].astype(np.int64) * blob.shape[1]
     start = start[: len(start) // GROUP * GROUP]
     given = tests, facts, none

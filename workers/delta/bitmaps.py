@@ -17,14 +17,14 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.pairs import PairArrays, Pairs, Step
 from pubsub_cluster.workers.encoding.encoder import Encoder
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import bitmaps as kernels
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.strings.bits import TextBits
 
-_sort_by_slot = Settled(kernels.sort_by_slot)
-_fill_bitmaps = Settled(kernels.fill_bitmaps)
-_match_rows = Settled(kernels.match_rows)
+_sort_by_slot = FixedSignature(kernels.sort_by_slot)
+_fill_bitmaps = FixedSignature(kernels.fill_bitmaps)
+_match_rows = FixedSignature(kernels.match_rows)
 
 BLOCK_EVENTS = 1_024
 Block: TypeAlias = tuple[int, int, int]

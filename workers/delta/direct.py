@@ -14,14 +14,14 @@ from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import direct as kernels
 
 GAVE_UP = -1
 SCRATCH_ITEMS = 4_096
 """The most values of an event, operands of a program, and text tests of a batch."""
 
-_match_directly = Settled(kernels.match_directly)
+_match_directly = FixedSignature(kernels.match_directly)
 
 
 class DirectRows:

@@ -25,7 +25,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 PART_MATCH_STEPS = 20_000
 PART_BUILD_STEPS = 200_000
 """The fixed costs of matching a bitmap part and of building one, in steps of direct evaluation."""
-SWALLOW_FACTOR = 2
+MERGE_FACTOR = 2
 PRUNE_INTERVAL = 64
 """Batches between two looks for rows by key that are removed."""
 PRUNE_CLAUSES_MIN = 1_024
@@ -193,7 +193,7 @@ class DeltaIndex:
         rows = self._unkeyed.rows_from(self._rows_in_parts())
         while self._parts:
             last = self._parts[-1]
-            if len(last.rows) >= SWALLOW_FACTOR * len(rows):
+            if len(last.rows) >= MERGE_FACTOR * len(rows):
                 break
             rows = np.concatenate((self._parts.pop().rows, rows))
         self._parts.append(BitmapPart(self._catalogue, rows))

@@ -23,7 +23,7 @@ from pubsub_cluster.shm.index.blob import code_shifts
 from pubsub_cluster.shm.index.layout import LayoutView, frozen
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
-from pubsub_cluster.workers.kernels._jit import OK, Settled
+from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.delta import keyed as match_kernels
 from pubsub_cluster.workers.kernels.delta import keyed_prune as prune_kernels
 from pubsub_cluster.workers.kernels.delta import keyed_rows as row_kernels
@@ -34,11 +34,11 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     CODE_BITS,
     ENTRIES,
     ENTRY_WIDTH,
-    HUNG_PAIRS,
+    HAS_PAIR_KEYS,
     KEPT_MAX,
     KEY_WIDTH,
     KEYS,
-    LIST_ROOM_FIRST,
+    LIST_CAPACITY_MIN,
     LITERALS,
     LONGEST,
     NEEDED,
@@ -74,11 +74,11 @@ PRUNE_SHARE = 1 / 6
 _HASHED = ("predicate_slot", "key")
 _COPIED = ("clause_row", "clause_first", "clause_start", "stamp", "literal", "entry", "entry_clause")
 _COUNTED = [CLAUSES, LITERALS, KEYS, ENTRIES, LONGEST]
-_add_rows = Settled(row_kernels.add_rows)
-_rehash_predicates = Settled(row_kernels.rehash_predicates)
-_rehash_keys = Settled(row_kernels.rehash_keys)
-_keep_live = Settled(prune_kernels.keep_live)
-_match_keyed = Settled(match_kernels.match_keyed)
+_add_rows = FixedSignature(row_kernels.add_rows)
+_rehash_predicates = FixedSignature(row_kernels.rehash_predicates)
+_rehash_keys = FixedSignature(row_kernels.rehash_keys)
+_keep_live = FixedSignature(prune_kernels.keep_live)
+_match_keyed = FixedSignature(match_kernels.match_keyed)
 
 
 def choose_pairs(clause: I4, attribute: I4, share: F8, expected_count: int) -> list[tuple[int, int]]:
@@ -177,14 +177,14 @@ class KeyedRows:
         self._tables = _empty_tables()
         attribute_count = len(self._point_of)
         start = np.zeros(attribute_count + 1, np.int32)
-        hung = np.zeros(attribute_count, np.uint8)
+        key_kinds = np.zeros(attribute_count, np.uint8)
         pairs = np.array(sorted(self._pairs), np.int32).reshape(-1, 2)
-        hung[pairs[:, 0]] = HUNG_PAIRS
+        key_kinds[pairs[:, 0]] = HAS_PAIR_KEYS
         np.cumsum(np.bincount(pairs[:, 0], minlength=attribute_count), out=start[1:])
         self._access = KeyedAccess(
-            self._label_start, start, np.ascontiguousarray(pairs[:, 1]), hung, self._code_shift
+            self._label_start, start, np.ascontiguousarray(pairs[:, 1]), key_kinds, self._code_shift
         )
-        self._hung = _places(hung)
+        self._key_attributes = _places(key_kinds)
 
     def add(self, first: int, stop: int, shard: tuple[int, int], version: int) -> I4:
         """Add the rows [first, stop) of a shard, but for those that were removed at `version` or before.
@@ -210,9 +210,9 @@ class KeyedRows:
             )
             found += count
             if status == OK:
-                self._hung = _places(self._access.hung)
+                self._key_attributes = _places(self._access.key_kinds)
                 return left[:found]
-            self._tables = _with_more_room(self._tables)
+            self._tables = _with_more_capacity(self._tables)
 
     def review(self) -> bool:
         """Choose pairs anew if the rows have become many more; true if they are not those in use.
@@ -264,7 +264,7 @@ class KeyedRows:
             status, event, count = _match_keyed.call(
                 self._tables,
                 self._access,
-                self._hung,
+                self._key_attributes,
                 self._facts,
                 encoded[1:4],
                 bounds,
@@ -279,7 +279,7 @@ class KeyedRows:
     def warm_up(self, encoded: EncodedBatch, pairs: Pairs) -> None:
         """Compile or load whatever may be called; there are no rows."""
         self.prune(0)
-        self._tables = _with_more_room(self._tables, everything=True)
+        self._tables = _with_more_capacity(self._tables, everything=True)
         self.match(encoded, 0, 0, pairs)
 
     def _sample(self) -> tuple[I4, I4, F8]:
@@ -342,12 +342,12 @@ def _empty_tables() -> KeyedTables:
     )
 
 
-def _with_more_room(tables: KeyedTables, everything: bool = False) -> KeyedTables:
-    """Return the same tables, with twice the room where it is scarce (`keyed_rows.has_room`)."""
+def _with_more_capacity(tables: KeyedTables, everything: bool = False) -> KeyedTables:
+    """Return the same tables, with twice the room where it is scarce (`keyed_rows.has_capacity`)."""
     used = tables.used.tolist()
     clause_count = used[NEEDED]
     predicates = used[PREDICATES] + ROW_LITERALS_MAX
-    entries = used[ENTRIES] + clause_count * (2 * used[LONGEST] + LIST_ROOM_FIRST)
+    entries = used[ENTRIES] + clause_count * (2 * used[LONGEST] + LIST_CAPACITY_MIN)
     scarce = {
         ("predicate_slot",): 2 * predicates > len(tables.predicate_slot),
         ("predicate_catalogue", "predicate_test"): predicates > len(tables.predicate_catalogue),

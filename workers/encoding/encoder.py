@@ -24,20 +24,20 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns, PickedColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.encoding import columns, encode
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.tables import EventTables
 from pubsub_cluster.workers.strings.bits import TextBits
 
 _NONE = frozen(np.zeros(0, np.int32))
-_ROOM_MIN = 256
+_ENTRIES_MIN = 256
 TILE_LABELS = second_level_bytes() // 16
 """A quarter of the second-level cache: they stay in it from being made until they are matched."""
-_DENSE_ROOM_KEPT_MAX = 1 << 22
+_DENSE_BUFFER_MAX = 1 << 22
 """Entries. Fresh memory is given page by page, which takes a fifth of the time of matching."""
-_encode_entries = Settled(encode.encode_entries)
-_encode_columns = Settled(columns.encode_columns)
+_encode_entries = FixedSignature(encode.encode_entries)
+_encode_columns = FixedSignature(columns.encode_columns)
 
 
 class EncodedBatch(NamedTuple):
@@ -99,7 +99,7 @@ class Encoder:
         self._numbers = _NameNumbers(self._names)
         self._no_bits: I8 = frozen(np.zeros(1, np.int64))
         self._dense_rows = _DenseRows(ColumnPlan([]), self._attribute_of)
-        self._row_room = _RowRoom(1, _ROOM_MIN)
+        self._row_buffers = _RowBuffers(1, _ENTRIES_MIN)
 
     def lookups(self) -> list[tuple[str, str, int, str, int]]:
         """Return how the values of each attribute are looked up, with its name."""
@@ -140,11 +140,11 @@ class Encoder:
 
     def _encode_flat(self, batch: EventBatch, flat: FlatBatch) -> EncodedBatch:
         attribute_of = self._numbers.attributes_by_number(batch.names)
-        out = self._row_room
+        out = self._row_buffers
         if flat.event_count != out.event_count or len(flat.name) > out.entry_count:
-            out = _RowRoom(flat.event_count, max(len(flat.name), _ROOM_MIN))
-            if out.event_count == 1 or out.entry_count == _ROOM_MIN:
-                self._row_room = out
+            out = _RowBuffers(flat.event_count, max(len(flat.name), _ENTRIES_MIN))
+            if out.event_count == 1 or out.entry_count == _ENTRIES_MIN:
+                self._row_buffers = out
         values = (flat.name, flat.kind, flat.whole, flat.part, flat.stop, flat.data)
         events = (flat.event_first, flat.event_stop)
         _encode_entries.call(events, values, attribute_of, self.lookup, out.entry_start, out.entries)
@@ -163,7 +163,7 @@ class Encoder:
         has_gaps = self._dense_rows.picked.has_gaps
         event_count = span[1] - span[0]
         entry_count = len(given[1]) * event_count
-        out = self._dense_rows.room_for(entry_count if has_gaps else 0, entry_count)
+        out = self._dense_rows.buffers_for(entry_count if has_gaps else 0, entry_count)
         entry_start = np.zeros(event_count + 1 if has_gaps else 0, np.int64)
         _encode_columns(*given, span, has_gaps, self.lookup, entry_start, out)
         if has_gaps:
@@ -185,8 +185,8 @@ class Encoder:
         """Encode all events of a decoded batch; refused ones come out empty."""
         known = self._attribute_of
         found = sorted((known[name], raw.attributes[name]) for name in raw.attributes if name in known)
-        room = sum(len(kind.event) for _, entries in found for kind in entries if kind is not None)
-        out = (np.empty(room, np.int32), np.empty(room, np.int32))
+        capacity = sum(len(kind.event) for _, entries in found for kind in entries if kind is not None)
+        out = (np.empty(capacity, np.int32), np.empty(capacity, np.int32))
         segments: list[tuple[int, int, int]] = []
         at = 0
         for attribute, entries in found:
@@ -260,15 +260,15 @@ class _DenseRows:
         self.attributes: I4 = frozen(np.array([attribute for attribute, _ in known], np.int32))
         self.picked = PickedColumns(plan, [at for _, at in known], self.attributes.tolist())
         self._full: tuple[I8, I4] = (np.zeros(0, np.int64), np.zeros(0, np.int32))
-        self._room = (np.empty(0, np.int32), np.empty(0, np.int32))
+        self._buffer = (np.empty(0, np.int32), np.empty(0, np.int32))
 
-    def room_for(self, attribute_count: int, label_count: int) -> tuple[I4, I4]:
+    def buffers_for(self, attribute_count: int, label_count: int) -> tuple[I4, I4]:
         """Return room for so many attributes and labels of entries, valid until the next call."""
-        kept = self._room
+        kept = self._buffer
         if attribute_count > len(kept[0]) or label_count > len(kept[1]):
             kept = np.empty(attribute_count, np.int32), np.empty(label_count, np.int32)
-            if label_count <= _DENSE_ROOM_KEPT_MAX:
-                self._room = kept
+            if label_count <= _DENSE_BUFFER_MAX:
+                self._buffer = kept
         return kept[0][:attribute_count], kept[1][:label_count]
 
     def full_entries(self, event_count: int) -> tuple[I8, I4]:
@@ -280,7 +280,7 @@ class _DenseRows:
         return starts[: event_count + 1], attributes[: event_count * len(self.attributes)]
 
 
-class _RowRoom:
+class _RowBuffers:
     """Memory for the labels of one small batch of rows after another."""
 
     def __init__(self, event_count: int, entry_count: int) -> None:

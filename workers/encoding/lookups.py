@@ -177,7 +177,7 @@ def _direct_places(smallest: int, largest: int, byte_places_left: int) -> tuple[
     there is a place for every integer of one byte: columns of those are most of what publishers send.
     """
     low, high = smallest - 1, largest + 1
-    least, most = min(low, kernels.BYTE_LEAST), max(high, kernels.BYTE_MOST)
+    least, most = min(low, kernels.INT8_MIN), max(high, kernels.INT8_MAX)
     more = (most - least) - (high - low)
     if more > min(BYTE_PLACES, byte_places_left):
         return low, high - low + 1, 0

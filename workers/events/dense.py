@@ -22,7 +22,7 @@ from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES
 from pubsub_cluster.shm.buffers.slab import SPARE_BYTES, ChunkBuffers
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.encoding import columns as kernels
 
 _UNCHANGED_TYPES: dict[DomainKind, frozenset[str]] = {
@@ -40,7 +40,7 @@ _KERNEL_TYPES = {
 }
 _ANY_SIZE = -1
 _ITEM_BYTES = {kernels.INTEGERS: 8, kernels.DOUBLES: 8, kernels.BOOLEANS: 1, kernels.TEXTS: _ANY_SIZE}
-_has_nan = Settled(kernels.has_nan)
+_has_nan = FixedSignature(kernels.has_nan)
 _KNOWN_COLUMNS_MAX = 4_096
 """Columns of all that is remembered of payloads, so that wide ones are not remembered in numbers."""
 _KNOWN_NUMBERS_MAX = 4 * _KNOWN_COLUMNS_MAX
@@ -49,10 +49,10 @@ _KNOWN_NUMBERS_MAX = 4 * _KNOWN_COLUMNS_MAX
 
 _JOINED_MAX_BYTES = 1 << 16
 """Fewer are joined in one call; for more, fresh memory would take longer, given page by page, than a copy."""
-_ROOM_KEPT_MAX_BYTES = 1 << 24
+_BUFFER_BYTES_MAX = 1 << 24
 
 
-class _Places(NamedTuple):
+class _ColumnBuffers(NamedTuple):
     """Type of a column, bytes of a value, and the numbers of its buffers; NO_BUFFER for what it has not."""
 
     kind: int
@@ -73,19 +73,19 @@ class ColumnPlan:
     Attributes
     ----------
     names : list of str
-    places : list of _Places
+    places : list of _ColumnBuffers
     """
 
     def __init__(self, columns: Sequence[Mapping[str, Any]]) -> None:
         self.names = [column["name"] for column in columns]
-        self.places: list[_Places] = []
+        self.places: list[_ColumnBuffers] = []
         self._size_of: list[tuple[int, int]] = []  # bytes per event, and bytes more, of each buffer
         for column in columns:
             kind = _KERNEL_TYPES[column["type"]]
             valid = self._add(1, 0) if column.get("valid", False) else kernels.NO_BUFFER
             offsets = self._add(8, 8) if kind == kernels.TEXTS else kernels.NO_BUFFER
             item = INTEGER_BYTES.get(column["type"], _ITEM_BYTES[kind])
-            self.places.append(_Places(kind, item, valid, self._add(item, 0), offsets))
+            self.places.append(_ColumnBuffers(kind, item, valid, self._add(item, 0), offsets))
         self._known: tuple[int, Sequence[int]] = (-1, [])
 
     def _add(self, per_event: int, more: int) -> int:
@@ -165,7 +165,7 @@ class PickedColumns:
         self._buffers = sorted({buffer for place in places for buffer in place[2:]} - {kernels.NO_BUFFER})
         self._known: dict[tuple[int, ...], I8] = {}
         self._known_numbers = 0
-        self._room: U1 = np.empty(0, np.uint8)
+        self._buffer: U1 = np.empty(0, np.uint8)
 
     def gather(self, dense: DenseColumns) -> tuple[U1, I8]:
         """Return `data` and `columns` as the kernels want them, valid as long as the buffers are.
@@ -179,14 +179,14 @@ class PickedColumns:
         starts = dict(zip(self._buffers, itertools.accumulate(sizes, initial=0), strict=False))
         columns = self._columns(tuple(starts.get(at, 0) for at in range(len(buffers))))
         size_bytes = sum(sizes) + SPARE_BYTES
-        if not _JOINED_MAX_BYTES < size_bytes <= _ROOM_KEPT_MAX_BYTES:
+        if not _JOINED_MAX_BYTES < size_bytes <= _BUFFER_BYTES_MAX:
             parts = [*(buffers[at] for at in self._buffers), bytes(SPARE_BYTES)]
             return np.frombuffer(b"".join(parts), np.uint8), columns
-        if size_bytes > len(self._room):
-            self._room = np.empty(size_bytes, np.uint8)
+        if size_bytes > len(self._buffer):
+            self._buffer = np.empty(size_bytes, np.uint8)
         for at, size in zip(self._buffers, sizes, strict=True):
-            self._room[starts[at] : starts[at] + size] = np.frombuffer(buffers[at], np.uint8)
-        return frozen(self._room), columns
+            self._buffer[starts[at] : starts[at] + size] = np.frombuffer(buffers[at], np.uint8)
+        return frozen(self._buffer), columns
 
     def _columns(self, starts: tuple[int, ...]) -> I8:
         """Return the kernels' description of the columns whose buffers start there."""
@@ -207,7 +207,7 @@ class PickedColumns:
         return known
 
 
-class _Way(NamedTuple):
+class _ReadPlan(NamedTuple):
     """How columns are read that can be used as they are."""
 
     plan: ColumnPlan
@@ -227,10 +227,10 @@ class ColumnReader:
         self._schema = schema
         self._text_size_max = limits.string_size_bytes_max
         # By the identity of headers, which are kept too: those of a chunk's payloads that lie alike are one.
-        self._known: dict[int, tuple[Mapping[str, Any], _Way | None]] = {}
+        self._known: dict[int, tuple[Mapping[str, Any], _ReadPlan | None]] = {}
         self._known_columns = 0
         self._columns: list[Any] = []
-        self._way: _Way | None = _Way(ColumnPlan([]), None)
+        self._read_plan: _ReadPlan | None = _ReadPlan(ColumnPlan([]), None)
 
     def read(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> DenseColumns | None:
         """Return the columns of a checked payload if they can be used as they are, None if they cannot.
@@ -238,39 +238,39 @@ class ColumnReader:
         They can if none of the events is refused and no value is converted: one value per event at most, of
         a type that the domain takes unchanged, no NaN, no text beyond the limit.
         """
-        way = self._way_of(header)
-        if way is None:
+        read_plan = self._read_plan_for(header)
+        if read_plan is None:
             return None
         event_count = header["event_count"]
         if isinstance(buffers, ChunkBuffers):
             sizes: Sequence[int] = buffers.sizes
         else:
             sizes = [memoryview(buffer).nbytes for buffer in buffers]
-        dense = DenseColumns(way.plan, buffers, sizes)
-        way.plan.check(event_count, sizes)
-        if way.floats is not None and _has_nan(*way.floats.gather(dense), event_count):
+        dense = DenseColumns(read_plan.plan, buffers, sizes)
+        read_plan.plan.check(event_count, sizes)
+        if read_plan.floats is not None and _has_nan(*read_plan.floats.gather(dense), event_count):
             return None
         if max(sizes, default=0) > self._text_size_max and self._has_long_text(dense):
             return None
         return dense
 
-    def _way_of(self, header: Mapping[str, Any]) -> _Way | None:
+    def _read_plan_for(self, header: Mapping[str, Any]) -> _ReadPlan | None:
         known = self._known.get(id(header))
         if known is not None:
             return known[1]
         columns = header["columns"]
         if self._columns != columns:
             self._columns = [dict(column) for column in columns]
-            self._way = None
+            self._read_plan = None
             if all(map(self._is_plain, columns)):
                 plan = ColumnPlan(columns)
-                self._way = _Way(plan, _floats_of(plan))
+                self._read_plan = _ReadPlan(plan, _floats_of(plan))
         self._known_columns += len(columns) + 1
         if self._known_columns > _KNOWN_COLUMNS_MAX:
             self._known.clear()
             self._known_columns = len(columns) + 1
-        self._known[id(header)] = header, self._way
-        return self._way
+        self._known[id(header)] = header, self._read_plan
+        return self._read_plan
 
     def _is_plain(self, column: Mapping[str, Any]) -> bool:
         declared = self._schema.get(column["name"])

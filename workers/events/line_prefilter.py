@@ -11,7 +11,7 @@ from itertools import accumulate, product
 
 import numpy as np
 
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.parsing import prefilter as kernels
 
@@ -21,10 +21,10 @@ _FREQUENT_FIRST = b'0 eaotinrs1c2l"d-m3.u4p5:_68f79hgb,\\wyvk'
 """Bytes of logs. What is not here is rarer; rare grams are seldom compared in vain."""
 _FOLDING = "\u017f".encode(), "\u212a".encode()
 """The characters beyond ASCII that fold to an ASCII letter."""
-_mark_lines = Settled(kernels.mark_lines)
+_mark_lines = FixedSignature(kernels.mark_lines)
 
 
-class LineSieve:
+class LinePrefilter:
     """Finds the lines that hold one of some literals, ignoring the case of ASCII letters.
 
     Parameters

@@ -13,7 +13,7 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.workers.events.names import NameTable, empty_trie
 from pubsub_cluster.workers.events.scanner import Scanner
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.parsing import lines as kernels
 from pubsub_cluster.workers.kernels.parsing import names as name_kernels
 from pubsub_cluster.workers.kernels.parsing.scan import FORBIDDEN, WANTED
@@ -24,8 +24,8 @@ CLASS_SIZE_BYTES_MAX = 512
 """The values of the gate attributes of one class, as JSON; lines with longer ones are special."""
 
 _HEAP_BYTES_MAX = 1 << 18
-_classify_lines = Settled(kernels.classify_lines)
-_project_lines = Settled(kernels.project_lines)
+_classify_lines = FixedSignature(kernels.classify_lines)
+_project_lines = FixedSignature(kernels.project_lines)
 
 
 class Source(Protocol):

@@ -11,7 +11,7 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scan_fallback import complete
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.parsing import scan as kernels
 from pubsub_cluster.workers.kernels.parsing.entries import Entries
 
@@ -19,7 +19,7 @@ _ENTRIES_MIN = 256
 _BYTES_MIN = 1 << 14
 _DEPTH_MAX = 512
 """Whatever the configured limit, deeper events are left to the plain decoder."""
-_scan_events = Settled(kernels.scan_events)
+_scan_events = FixedSignature(kernels.scan_events)
 
 
 class Scanner:

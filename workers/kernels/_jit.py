@@ -33,7 +33,7 @@ OK = int(Status.OK)
 OVERFLOW = int(Status.OVERFLOW)
 
 
-def compile_together(parts: Mapping[str, Callable[[], None]]) -> None:
+def compile_cooperatively(parts: Mapping[str, Callable[[], None]]) -> None:
     """Run functions that compile kernels, leaving for last those that another process is running.
 
     Processes that start together thus compile different kernels and load each other's.
@@ -84,7 +84,7 @@ def leaf(function: F) -> F:
     return function if _IS_INTERPRETED else cast(F, Helper(function, {**_OPTIONS, "forceinline": True}))
 
 
-class Settled:
+class FixedSignature:
     """A kernel that one place calls, always with arguments of the types of the first call.
 
     A dispatcher finds out the type of every array of every call, which takes ten times as long as handing
@@ -110,14 +110,14 @@ class Settled:
     def __call__(self, *arguments: Any) -> Any:
         """Call the kernel."""
         if self._code is None:
-            self._code = self._settle(arguments)
+            self._code = self._compile(arguments)
             if not numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
                 self.call = self._code
         if numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
             assert self._types == _types_of(arguments), "a kernel met other types than at its first call"
         return self._code(*arguments)
 
-    def _settle(self, arguments: tuple[Any, ...]) -> Callable[..., Any]:
+    def _compile(self, arguments: tuple[Any, ...]) -> Callable[..., Any]:
         self._types = _types_of(arguments)
         if numba.config.DISABLE_JIT:  # type: ignore[attr-defined]
             return cast(Callable[..., Any], self._function)

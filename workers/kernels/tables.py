@@ -33,7 +33,7 @@ PENDING_MAX = 256
 
 CURSOR_ENTRY, CURSOR_TABLE, CURSOR_COMBINATION, CURSOR_STEP, CURSOR_CLUSTER = 0, 1, 2, 3, 4
 CURSOR_SIZE = 5
-CURSOR_RAISED, CURSOR_SINGLE = 5, 7
+CURSOR_POINTS, CURSOR_SINGLE = 5, 7
 CURSOR_AND_EVENTS = 9
 """Behind the cursor, of the last event with an even number and of the last with an odd one: how many points
 it has, and whether no attribute has several values."""
@@ -169,7 +169,7 @@ class EventTables(NamedTuple):
     bit: I4
 
 
-class Facts(NamedTuple):
+class EventFacts(NamedTuple):
     """What literals are decided by; between events `label_of` is all 0, `flag` 0 and 1 in turn."""
 
     label_of: I4  # [A]: 0 missing, SEVERAL, or the label
@@ -196,24 +196,24 @@ class Probes(NamedTuple):
     hash_combination: I8  # which of the table's combinations; -1: any
 
 
-class Places(NamedTuple):
-    """Places of the blob on their way; PENDING_MAX."""
+class PendingClusters(NamedTuple):
+    """PendingClusters of the blob on their way; PENDING_MAX."""
 
     blob_at: I8
     blob_probe: I8  # pending hash probe that led there, -1: none
 
 
-class Fronts(NamedTuple):
+class Prefilters(NamedTuple):
     """What fronts are looked at by, and the entries that passed one."""
 
     least: U8  # [A]: seven bits of the attribute's label in each byte; between events 0
     most: U8  # [A]: 128 less those in each byte; between events 128
-    row_at: I8  # [LATE_MAX + largest section]: word of the entry's row
+    row_at: I8  # [DEFERRED_MAX + largest section]: word of the entry's row
     target_at: I8  # word of its target
     head: I4  # of its section
 
 
-class Kept(NamedTuple):
+class Survivors(NamedTuple):
     """Which entries of a section hold so far."""
 
     survivor: I4  # [largest section, and a word of marks]: those that do
@@ -224,15 +224,15 @@ class Kept(NamedTuple):
 class Scratch(NamedTuple):
     """Memory of one kernel thread."""
 
-    facts: Facts
-    flag_pair: U2  # [F]: the same memory as `Facts.flag`, both literals of a predicate at once
+    facts: EventFacts
+    flag_pair: U2  # [F]: the same memory as `EventFacts.flag`, both literals of a predicate at once
     digits: Digits
     cursor: I8  # [CURSOR_AND_EVENTS]
-    raised: I4  # [>= 2 * most entries of an event]: the points of two events, even and odd number
+    event_points: I4  # [>= 2 * most entries of an event]: the points of two events, even and odd number
     key: I8  # [PENDING_MAX]
     probes: Probes
-    places: Places
-    kept: Kept
-    fronts: Fronts
+    clusters: PendingClusters
+    kept: Survivors
+    prefilters: Prefilters
     row_stamp: I8  # [R]
     program_stamp: I8  # [G]

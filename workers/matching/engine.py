@@ -30,7 +30,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.dense import ColumnReader
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
-from pubsub_cluster.workers.kernels._jit import Settled, compile_together
+from pubsub_cluster.workers.kernels._jit import FixedSignature, compile_cooperatively
 from pubsub_cluster.workers.kernels.delta import bitmaps as delta_kernels
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
@@ -39,7 +39,7 @@ from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
 EMPTY_GENERATION = 0
 
 _NONE = frozen(np.zeros(0, np.int32))
-_merge_pairs = Settled(delta_kernels.merge_pairs)
+_merge_pairs = FixedSignature(delta_kernels.merge_pairs)
 
 
 class MatchResult(NamedTuple):
@@ -304,7 +304,7 @@ class MatchEngine:
             one_pair = frozen(np.zeros(1, np.int32))
             self._merge((np.zeros(2, np.int64), _NONE), base.row_catalogue, (one_pair, one_pair), 0)
 
-        compile_together({"match": match, "encode": warm_up_encoder, "delta": match_delta})
+        compile_cooperatively({"match": match, "encode": warm_up_encoder, "delta": match_delta})
 
     def _attach(self, generation: int, layout: LayoutView, base_rows: int, partition_mine: U1 | None) -> None:
         mine = np.ones(len(layout.partition_cost), np.uint8) if partition_mine is None else partition_mine

@@ -15,24 +15,24 @@ from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.kernels._jit import OK, Settled
+from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.encoding.lookup import Lookup
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.matching import match as match_kernels
 from pubsub_cluster.workers.kernels.matching import observe as observe_kernels
-from pubsub_cluster.workers.kernels.matching.prefilter import fronts_for
+from pubsub_cluster.workers.kernels.matching.prefilter import allocate_prefilters
 from pubsub_cluster.workers.kernels.tables import (
     CURSOR_AND_EVENTS,
     NO_DIGIT,
     PENDING_MAX,
     TABLE_GROUPS,
     Digits,
-    Facts,
-    Kept,
+    EventFacts,
     MatchTables,
-    Places,
+    PendingClusters,
     Probes,
     Scratch,
+    Survivors,
     blobs_of,
 )
 from pubsub_cluster.workers.strings.bits import TextBits
@@ -42,7 +42,7 @@ ENTRIES_MIN = 256
 OPTIONS_PER_ENTRY = 3
 """A value has one digit by label and two by cell."""
 
-_match_events = Settled(match_kernels.match_events)
+_match_events = FixedSignature(match_kernels.match_events)
 
 
 class Observation(NamedTuple):
@@ -89,7 +89,7 @@ def match_scratch(layout: LayoutView) -> Scratch:
     mark = np.zeros(layout.cluster_entries_max // 8 * 8 + 8, np.uint8)
     pending = [np.zeros(PENDING_MAX, np.int64) for _ in range(6)]
     return Scratch(
-        facts=Facts(np.zeros(attribute_count, np.int32), np.zeros(2 * attribute_count, np.int64), flag),
+        facts=EventFacts(np.zeros(attribute_count, np.int32), np.zeros(2 * attribute_count, np.int64), flag),
         flag_pair=flag.view(np.uint16),
         digits=Digits(
             np.full(2 * attribute_count, NO_DIGIT, np.int32),
@@ -98,12 +98,12 @@ def match_scratch(layout: LayoutView) -> Scratch:
             np.zeros(OPTIONS_PER_ENTRY * ENTRIES_MIN, np.int32),
         ),
         cursor=np.zeros(CURSOR_AND_EVENTS, np.int64),
-        raised=np.zeros(2 * ENTRIES_MIN, np.int32),
+        event_points=np.zeros(2 * ENTRIES_MIN, np.int32),
         key=np.zeros(PENDING_MAX, np.int64),
         probes=Probes(pending[0], pending[1], pending[2], np.zeros(PENDING_MAX, np.int32), pending[3]),
-        places=Places(*pending[4:]),
-        kept=Kept(np.zeros(len(mark) + 1, np.int32), mark, mark.view(np.int64)),
-        fronts=fronts_for(attribute_count, layout.cluster_entries_max),
+        clusters=PendingClusters(*pending[4:]),
+        kept=Survivors(np.zeros(len(mark) + 1, np.int32), mark, mark.view(np.int64)),
+        prefilters=allocate_prefilters(attribute_count, layout.cluster_entries_max),
         row_stamp=untouched_zeros(len(layout.row_catalogue), np.int64),
         program_stamp=untouched_zeros(len(layout.program_row), np.int64),
     )
@@ -186,7 +186,7 @@ class LayoutIndex:
     def _match_into(self, start: I8, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> int:
         """Write rows from ``start[0]`` on, and where those of each event end; return the last end."""
         events = encoded.tables
-        self._make_room(encoded)
+        self._reserve_for(encoded)
         event = 0
         while True:
             stamp, self._stamp = self._stamp, self._stamp + encoded.event_count
@@ -209,7 +209,7 @@ class LayoutIndex:
 
     def observe(self, encoded: EncodedBatch, event_count: int) -> Observation:
         """Count what matching the first events takes."""
-        self._make_room(encoded)
+        self._reserve_for(encoded)
         work = np.zeros((len(self.layout.table_mode) + 1, observe_kernels.KINDS), np.int64)
         stop = min(event_count, encoded.event_count)
         events = encoded.tables
@@ -222,7 +222,7 @@ class LayoutIndex:
         """Return how the values of each attribute are looked up, for reports."""
         return self._encoder.lookups()
 
-    def _make_room(self, encoded: EncodedBatch) -> None:
+    def _reserve_for(self, encoded: EncodedBatch) -> None:
         """Make sure that the options of the widest event fit."""
         if encoded.entry_start.item(-1) <= self._entries_max:
             return
@@ -238,5 +238,5 @@ class LayoutIndex:
             self._entries_max = 2 * entries_max
             options = np.zeros(OPTIONS_PER_ENTRY * self._entries_max, np.int32)
             digits = self._scratch.digits._replace(option_digit=options)
-            raised = np.zeros(2 * self._entries_max, np.int32)
-            self._scratch = self._scratch._replace(digits=digits, raised=raised)
+            event_points = np.zeros(2 * self._entries_max, np.int32)
+            self._scratch = self._scratch._replace(digits=digits, event_points=event_points)

@@ -17,13 +17,13 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.matching.single_event import RowColumns, gather_visible
 from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex
 
 _NO_ROWS: I4 = np.zeros(0, np.int32)
-_gather_visible = Settled(gather_visible)
+_gather_visible = FixedSignature(gather_visible)
 
 
 class SingleEventMatcher:

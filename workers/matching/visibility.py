@@ -9,12 +9,12 @@ import numpy as np
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import event_handle_keys
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.matching import visible as kernels
 from pubsub_cluster.workers.matching.engine import MatchResult
 
 _NO_EVENTS = frozen(np.zeros(0, np.int64))
-_keep_visible = Settled(kernels.keep_visible)
+_keep_visible = FixedSignature(kernels.keep_visible)
 
 
 class Visibility:
@@ -27,7 +27,7 @@ class Visibility:
 
     def __init__(self, catalogue: CatalogueReader) -> None:
         columns = catalogue.columns
-        self._lives = frozen(columns.handle), frozen(columns.removed_version)
+        self._row_columns = frozen(columns.handle), frozen(columns.removed_version)
         self._windows = frozen(columns.window_row), frozen(columns.window_from), frozen(columns.window_until)
 
     def keep(
@@ -55,16 +55,16 @@ class Visibility:
         if len(rows):
             moment = (counts.rows, counts.windows, version, now_us)
             events = frozen(np.array(sorted(refused), np.int64)) if refused else _NO_EVENTS
-            unordered = _keep_visible(rows, offsets, moment, self._lives, self._windows, events)
+            unordered = _keep_visible(rows, offsets, moment, self._row_columns, self._windows, events)
             kept = offsets.item(-1)
             if kept == len(rows) and not unordered:
                 return result
             rows = rows[:kept]
             if unordered:
-                rows = rows[np.argsort(event_handle_keys(offsets, self._lives[0][rows]))]
+                rows = rows[np.argsort(event_handle_keys(offsets, self._row_columns[0][rows]))]
         return MatchResult(offsets, rows, delta_us)
 
     def warm_up(self) -> None:
         """Compile or load the kernel."""
         rows, offsets = np.zeros(0, np.int32), np.zeros(1, np.int64)
-        _keep_visible(rows, offsets, (0, 0, 0, 0), self._lives, self._windows, _NO_EVENTS)
+        _keep_visible(rows, offsets, (0, 0, 0, 0), self._row_columns, self._windows, _NO_EVENTS)

@@ -29,24 +29,24 @@ from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import DEFAULT_SLICE_US, leave, set_time_slice, tie_to_parent
 from pubsub_cluster.workers.retained import messages as wire
-from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, told_as_json
+from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, matches_as_json
 
 HEARTBEAT_S = 1.0
 SLICE_S = 0.02  # of one question, before the next one has its turn
 ANSWER_S_MAX = 4.0  # of one question, from its arrival: nobody who makes thousands waits for longer
-TOLD_SIZE_BYTES_MAX = 1 << 20
+REPLY_SIZE_BYTES_MAX = 1 << 20
 """Events told in one reply; those of its later subscriptions are only counted when it is full."""
 log = logging.getLogger("pubsub_cluster.retainer")
 
 
 @dataclass(slots=True)
-class Question:
+class PendingQuery:
     """An `Ask` that is worked on; at `until_s`, monotonic, what is left of it is answered as an error."""
 
     asked: wire.Ask
     until_s: float
     answers: list[bytes] = field(default_factory=list)
-    room_bytes: int = TOLD_SIZE_BYTES_MAX
+    bytes_left: int = REPLY_SIZE_BYTES_MAX
 
     @property
     def is_done(self) -> bool:
@@ -54,7 +54,7 @@ class Question:
         return len(self.answers) == len(self.asked.items)
 
 
-class Answering:
+class QueryRunner:
     """Answers questions from the retained events.
 
     Parameters
@@ -69,30 +69,30 @@ class Answering:
         self._compiler = JsonCompiler(schema, limits)
         self._events = events
 
-    def work(self, question: Question, until_s: float) -> None:
+    def work(self, query: PendingQuery, until_s: float) -> None:
         """Answer items of a question, at least one, until the time is over."""
-        if time.monotonic() >= question.until_s and not question.is_done:
+        if time.monotonic() >= query.until_s and not query.is_done:
             late = orjson.dumps({"error": unanswered(f"more than {ANSWER_S_MAX:g} s of work").to_dict()})
-            question.answers += [late] * (len(question.asked.items) - len(question.answers))
-        while not question.is_done:
-            item = question.asked.items[len(question.answers)]
+            query.answers += [late] * (len(query.asked.items) - len(query.answers))
+        while not query.is_done:
+            item = query.asked.items[len(query.answers)]
             try:
-                answer = self._answer(question, item)
+                answer = self._answer(query, item)
             except Exception as error:  # the subscription is made; its answer says what is missing
                 log.exception("retained events could not be looked at")
                 answer = orjson.dumps({"error": unanswered(repr(error)).to_dict()})
-            question.answers.append(answer)
+            query.answers.append(answer)
             if time.monotonic() >= until_s:
                 return
 
-    def _answer(self, question: Question, item: wire.Wanted) -> bytes:
-        asked = question.asked
+    def _answer(self, query: PendingQuery, item: wire.Wanted) -> bytes:
+        asked = query.asked
         form = self._form(msgspec.json.decode(item.expression))
-        count, told = self._events.matching(form, item.version, asked.now_us, asked.told_max)
+        count, matches = self._events.matching(form, item.version, asked.now_us, asked.told_max)
         shown: deque[bytes] = deque()
-        for text in reversed(told_as_json(told) if question.room_bytes > 0 else ()):
-            question.room_bytes -= len(text)
-            if question.room_bytes < 0:
+        for text in reversed(matches_as_json(matches) if query.bytes_left > 0 else ()):
+            query.bytes_left -= len(text)
+            if query.bytes_left < 0:
                 break
             shown.appendleft(text)
         if not count:
@@ -129,21 +129,21 @@ class RetainerLoop:
         self._socket.setsockopt(zmq.LINGER, 0)
         self._socket.setsockopt(zmq.IDENTITY, f"r.{os.getpid()}".encode())
         self._socket.connect(endpoint)
-        self._questions: deque[Question] = deque()
-        self._told_at_s = 0.0
+        self._queries: deque[PendingQuery] = deque()
+        self._heartbeat_at_s = 0.0
 
     def run(self) -> int:
         """Serve until told to stop."""
-        self._say(wire.RetainerHello(os.getpid()))
+        self._send(wire.RetainerHello(os.getpid()))
         while True:
-            is_idle = not self._socket.poll(0 if self._questions else int(HEARTBEAT_S * 1_000))
+            is_idle = not self._socket.poll(0 if self._queries else int(HEARTBEAT_S * 1_000))
             if not is_idle and not self._take(wire.decode_to_retainer(self._socket.recv())):
                 self._context.destroy(linger=0)
                 return 0
-            if self._questions:
+            if self._queries:
                 self._work()
-            if time.monotonic() - self._told_at_s >= HEARTBEAT_S:
-                self._beat()
+            if time.monotonic() - self._heartbeat_at_s >= HEARTBEAT_S:
+                self._heartbeat()
 
     @fault_point("retainer.message")
     def _take(self, message: wire.ToRetainer) -> bool:
@@ -154,11 +154,11 @@ class RetainerLoop:
             case wire.SchemaExtended(given):
                 schema = Schema.from_json(given)
                 self._events.schema = schema
-                self._answering = Answering(schema, self._limits, self._events)
+                self._runner = QueryRunner(schema, self._limits, self._events)
             case wire.Retain() as batch:
                 self._retain(batch)
             case wire.Ask() as asked:
-                self._questions.append(Question(asked, time.monotonic() + ANSWER_S_MAX))
+                self._queries.append(PendingQuery(asked, time.monotonic() + ANSWER_S_MAX))
             case wire.Now(now_us):
                 self._events.tick(now_us)
             case wire.RetainerShutdown():
@@ -170,7 +170,7 @@ class RetainerLoop:
         limits, schema = Limits(**setup.limits), Schema.from_json(setup.schema)
         self._limits = limits
         self._events = RetainedEvents(schema, limits, setup.events_max, setup.size_bytes_max, setup.age_us)
-        self._answering = Answering(schema, limits, self._events)
+        self._runner = QueryRunner(schema, limits, self._events)
 
     @fault_point("retainer.retain")
     def _retain(self, given: wire.Retain) -> None:
@@ -180,24 +180,24 @@ class RetainerLoop:
             self._events.add(batch, given.now_us)
         except PubSubError as error:
             log.warning("batch not retained: %s", error)
-        self._say(wire.Retained(self._events.counts))
+        self._send(wire.Retained(self._events.counts))
 
     @fault_point("retainer.work")
     def _work(self) -> None:
-        question = self._questions.popleft()
-        self._answering.work(question, time.monotonic() + SLICE_S)
-        if question.is_done:
-            self._say(wire.Found(question.asked.number, question.answers))
+        query = self._queries.popleft()
+        self._runner.work(query, time.monotonic() + SLICE_S)
+        if query.is_done:
+            self._send(wire.Found(query.asked.number, query.answers))
         else:
-            self._questions.append(question)
+            self._queries.append(query)
 
-    def _beat(self) -> None:
-        self._told_at_s = time.monotonic()
+    def _heartbeat(self) -> None:
+        self._heartbeat_at_s = time.monotonic()
         if hasattr(self, "_events"):
-            self._say(wire.RetainerHeartbeat(self._events.counts))
+            self._send(wire.RetainerHeartbeat(self._events.counts))
 
     @fault_point("retainer.send")
-    def _say(self, message: wire.FromRetainer) -> None:
+    def _send(self, message: wire.FromRetainer) -> None:
         self._socket.send(wire.encode(message))
 
 

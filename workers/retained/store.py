@@ -32,10 +32,10 @@ from pubsub_cluster.workers.retained.query import events_of
 
 PART_EVENTS_MAX = 1 << 16
 WAITING_EVENTS_MAX = 4_096
-SWALLOW_FACTOR = 2
-HEAP_LEAST = 1_024
+MERGE_FACTOR = 2
+HEAP_SIZE_MIN = 1_024
 VIEWS_EVENTS_MIN = 256
-BATCH_SIZE_BYTES_LEAST = 512  # of the objects that keep a batch, however small it is
+BATCH_OVERHEAD_BYTES = 512  # of the objects that keep a batch, however small it is
 
 
 @dataclass(slots=True, eq=False)
@@ -76,17 +76,17 @@ class Batch:
     views: Sequence[Any] | None = None
 
 
-class Told(NamedTuple):
+class RetainedMatch(NamedTuple):
     """A retained event that a subscription matches: event `event_idx` of a batch."""
 
     batch: Batch
     event_idx: int
 
 
-def told_as_json(told: Sequence[Told]) -> list[bytes]:
+def matches_as_json(matches: Sequence[RetainedMatch]) -> list[bytes]:
     """Return what a subscriber is told of each event, as JSON; events of one batch are read together."""
     texts: list[bytes] = []
-    for batch, some in itertools.groupby(told, key=lambda one: one.batch):
+    for batch, some in itertools.groupby(matches, key=lambda one: one.batch):
         event_idxs = [one.event_idx for one in some]
         events = events_as_json(batch.header, batch.buffers, event_idxs, batch.views)
         for event_idx, event in zip(event_idxs, events, strict=True):
@@ -164,28 +164,30 @@ class RetainedEvents:
         if len(batch.event_idx) >= VIEWS_EVENTS_MIN:
             batch.views = column_views(batch.header, batch.buffers)
         batch.until_us = min(batch.valid_until, batch.accepted_us + self._age_us)
-        batch.size_bytes = BATCH_SIZE_BYTES_LEAST + block.size_bytes + sum(map(len, batch.buffers))
+        batch.size_bytes = BATCH_OVERHEAD_BYTES + block.size_bytes + sum(map(len, batch.buffers))
         self._events += len(batch.event_idx)
         self._retained += len(batch.event_idx)
         self._size_bytes += batch.size_bytes
         self._by_age.append(batch)
         self._number += 1
         heapq.heappush(self._by_end, (batch.until_us, self._number, batch))
-        if len(self._by_end) > 2 * len(self._by_age) + HEAP_LEAST:  # mostly batches that were dropped
+        if len(self._by_end) > 2 * len(self._by_age) + HEAP_SIZE_MIN:  # mostly batches that were dropped
             self._by_end = [entry for entry in self._by_end if entry[2].is_live]
             heapq.heapify(self._by_end)
         self._waiting.append((block, batch))
         self._waiting_events += len(batch.event_idx)
-        self._make_room(now_us)
+        self._evict(now_us)
         if self._waiting_events >= WAITING_EVENTS_MAX:
             self._join()
 
     def tick(self, now_us: int) -> None:
         """Let go of what is not valid any more."""
-        self._make_room(now_us)
-        self._thin_out()
+        self._evict(now_us)
+        self._compact()
 
-    def matching(self, form: NormalForm, version: int, now_us: int, told_max: int) -> tuple[int, list[Told]]:
+    def matching(
+        self, form: NormalForm, version: int, now_us: int, told_max: int
+    ) -> tuple[int, list[RetainedMatch]]:
         """Return how many retained events a subscription matches, and the newest of them.
 
         Parameters
@@ -200,7 +202,7 @@ class RetainedEvents:
 
         Returns
         -------
-        tuple of (int, list of Told)
+        tuple of (int, list of RetainedMatch)
             In the order of acceptance.
         """
         self._join()
@@ -220,22 +222,22 @@ class RetainedEvents:
                 events = events[np.repeat(seen, np.diff(part.start))[events]]
             count += len(events)
             found.append((part, events))
-        told: deque[Told] = deque()
+        matches: deque[RetainedMatch] = deque()
         for part, events in reversed(found):
-            room = told_max - len(told)
-            if room <= 0:
+            remaining = told_max - len(matches)
+            if remaining <= 0:
                 break
-            for event in reversed(events[-room:].tolist()):
+            for event in reversed(events[-remaining:].tolist()):
                 place = int(np.searchsorted(part.start, event, side="right")) - 1
                 batch = part.batches[place]
-                told.appendleft(Told(batch, int(batch.event_idx[event - int(part.start[place])])))
-        return count, list(told)
+                matches.appendleft(RetainedMatch(batch, int(batch.event_idx[event - int(part.start[place])])))
+        return count, list(matches)
 
-    def _make_room(self, now_us: int) -> None:
+    def _evict(self, now_us: int) -> None:
         while self._by_end and (self._by_end[0][0] <= now_us or not self._by_end[0][2].is_live):
             batch = heapq.heappop(self._by_end)[2]
             if batch.is_live:
-                self._let_go(batch, is_expired=batch.valid_until <= now_us)
+                self._release(batch, is_expired=batch.valid_until <= now_us)
         while self._by_age and (
             not self._by_age[0].is_live
             or self._events > self._events_max
@@ -243,9 +245,9 @@ class RetainedEvents:
         ):
             batch = self._by_age.popleft()
             if batch.is_live:
-                self._let_go(batch, is_expired=False)
+                self._release(batch, is_expired=False)
 
-    def _let_go(self, batch: Batch, is_expired: bool) -> None:
+    def _release(self, batch: Batch, is_expired: bool) -> None:
         batch.is_live, batch.buffers, batch.views = False, (), None
         self._events -= len(batch.event_idx)
         self._size_bytes -= batch.size_bytes
@@ -266,7 +268,7 @@ class RetainedEvents:
         while self._parts:
             last = self._parts[-1]
             before = last.block.event_count
-            if before >= SWALLOW_FACTOR * event_count or before + event_count > PART_EVENTS_MAX:
+            if before >= MERGE_FACTOR * event_count or before + event_count > PART_EVENTS_MAX:
                 break
             self._parts.pop()
             blocks.insert(0, last.block)
@@ -274,7 +276,7 @@ class RetainedEvents:
             event_count += before
         self._parts.append(_part(joined(blocks), batches))
 
-    def _thin_out(self) -> None:
+    def _compact(self) -> None:
         """Rewrite the parts that are dead by half, and forget those that are dead."""
         kept: list[_Part] = []
         for part in self._parts:

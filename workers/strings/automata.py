@@ -1,4 +1,4 @@
-"""Machines of needles for text predicates, ready for the kernels (`workers.kernels.strings.automaton`)."""
+"""Automata of needles for text predicates, ready for the kernels (`workers.kernels.strings.automaton`)."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ import numpy as np
 from pubsub_cluster.language.arrays import I8, U1, U8
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import automaton as kernels
 
-_grow_tries = Settled(kernels.grow_tries)
-_link_states = Settled(kernels.link_states)
+_grow_tries = FixedSignature(kernels.grow_tries)
+_link_states = FixedSignature(kernels.link_states)
 
 FOLDED_MAX = 0x1F000
 """No code point from here on folds to another; `tests/workers/strings/test_texts.py` looks at all."""
 
 FILTERS_MAX = 256
-"""Machines beyond this many share a filter that never skips: it takes memory of its own."""
+"""Automata beyond this many share a filter that never skips: it takes memory of its own."""
 
 _LETTERS = [bytes([letter]) for letter in b"abcdefgqhiklmnozprstuvwjxy"]
 _CLASS_OF_REST = 30
@@ -32,7 +32,7 @@ FILLED_SHARE = 0.3
 """Of the places of a table of edges, at most."""
 
 
-class MachineNeedles(NamedTuple):
+class AutomatonNeedles(NamedTuple):
     """Needles of one machine.
 
     Attributes
@@ -78,15 +78,15 @@ def _classes() -> U1:
     return found
 
 
-def build_machines(machines: Sequence[MachineNeedles]) -> kernels.Machines:
+def build_automata(automata: Sequence[AutomatonNeedles]) -> kernels.Automata:
     """Build the automata of all machines."""
-    count = len(machines)
-    needles = [needle for machine in machines for needle in machine.outputs]
+    count = len(automata)
+    needles = [needle for automaton in automata for needle in automaton.outputs]
     sizes = np.array([len(needle) for needle in needles], np.int64)
     offset = np.zeros(len(needles) + 1, np.int64)
     np.cumsum(sizes, out=offset[1:])
-    counts = [len(machine.outputs) for machine in machines]
-    machine = np.repeat(np.arange(count, dtype=np.int32), counts)
+    counts = [len(automaton.outputs) for automaton in automata]
+    automaton = np.repeat(np.arange(count, dtype=np.int32), counts)
     data = np.frombuffer(b"".join(needles), np.uint8)
     edge_first, edge_shift = _edge_tables(np.array(counts, np.int64))
     state_max = count + int(offset[-1])
@@ -95,7 +95,7 @@ def build_machines(machines: Sequence[MachineNeedles]) -> kernels.Machines:
     parent, byte, depth, end, root = (
         np.empty(state_max, dtype) for dtype in (np.int32, np.uint8, np.int32, np.int32, np.int32)
     )
-    entered = (frozen(data), frozen(offset), kernel_input(machine, np.int32))
+    entered = (frozen(data), frozen(offset), kernel_input(automaton, np.int32))
     state_count = _grow_tries(entered, edges, (parent, byte, depth, end, root))
     trie = tuple(frozen(column[:state_count]) for column in (parent, byte, depth, end, root))
     order = np.argsort(depth[:state_count], kind="stable").astype(np.int32)
@@ -103,16 +103,16 @@ def build_machines(machines: Sequence[MachineNeedles]) -> kernels.Machines:
     shorter = np.empty(len(needles), np.int32)
     edges = (frozen(edges[0]), edge_first, edge_shift, frozen(exits[:state_count].copy()))
     _link_states(frozen(order), trie, edges, failure, shorter)
-    outputs = [output for machine in machines for output in machine.outputs.values()]
+    outputs = [output for automaton in automata for output in automaton.outputs.values()]
     output_start = np.cumsum([0, *map(len, outputs)])
-    begins_at, begins = _filters(machines, counts)
-    return kernels.Machines(
+    begins_at, begins = _filters(automata, counts)
+    return kernels.Automata(
         *edges,
         frozen(failure),
         frozen(shorter),
         begins_at,
         begins,
-        kernel_input(np.array([machine.is_folded for machine in machines], np.uint8), np.uint8),
+        kernel_input(np.array([automaton.is_folded for automaton in automata], np.uint8), np.uint8),
         kernel_input(output_start, np.int32),
         kernel_input(np.array([one for output in outputs for one in output], np.int32), np.int32),
     )
@@ -126,26 +126,26 @@ def _edge_tables(needle_counts: I8) -> tuple[I8, U8]:
     return frozen(first), frozen((64 - bits).astype(np.uint64))
 
 
-def _filters(machines: Sequence[MachineNeedles], counts: list[int]) -> tuple[I8, U1]:
+def _filters(automata: Sequence[AutomatonNeedles], counts: list[int]) -> tuple[I8, U1]:
     """Return for each machine where its filter is, and the filters; the first lets everything pass."""
     own = np.argsort(-np.array(counts, np.int64), kind="stable")[:FILTERS_MAX]
-    begins_at = np.zeros(len(machines), np.int64)
+    begins_at = np.zeros(len(automata), np.int64)
     begins_at[own] = np.arange(1, len(own) + 1) * kernels.FILTER_SIZE
     begins = np.zeros((1 + len(own), kernels.FILTER_SIZE), np.uint8)
     begins[0] = _ANY_FOURTH
     shape = (1 << kernels.CLASS_BITS,) * 3
     class_of = folding().class_of
     other = kernels.CLASS_OTHER
-    for number, machine in enumerate(own.tolist(), 1):
+    for number, automaton in enumerate(own.tolist(), 1):
         mine = begins[number].reshape(shape)
         mine[other], mine[:, other], mine[:, :, other] = (_ANY_FOURTH,) * 3
-        for needle in {needle[:4] for needle in machines[machine].outputs}:
+        for needle in {needle[:4] for needle in automata[automaton].outputs}:
             # One of fewer than three characters leaves the rest open.
             classes = class_of[list(needle)].tolist()
             mine[tuple(classes[:3])] |= 0x80 | 1 << (classes[3] & 7) if len(classes) > 3 else _ANY_FOURTH
     return frozen(begins_at), frozen(begins.reshape(-1))
 
 
-def told_stamps(machines: kernels.Machines) -> I8:
+def needle_stamps(automata: kernels.Automata) -> I8:
     """Return the stamps of needles that none has been told."""
-    return np.zeros(len(machines.shorter), np.int64)
+    return np.zeros(len(automata.shorter), np.int64)

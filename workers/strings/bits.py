@@ -22,13 +22,13 @@ from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEn
 from pubsub_cluster.language.values import fold, number_of_key
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.kernels._jit import Settled
+from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.search import TextSearch
 
-_arrange_bits = Settled(kernels.arrange_bits)
+_arrange_bits = FixedSignature(kernels.arrange_bits)
 
 
 class TextBits:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import numpy as np
 
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.kernels._jit import OK, Settled
+from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 
@@ -19,7 +19,7 @@ SIZE_BYTES_MAX = 12 << 20
 _TEXTS_MIN = 1_024
 _HEAP_BYTES_MIN = 1 << 15
 _BITS_MIN = 1 << 12
-_keep_texts = Settled(kernels.keep_texts)
+_keep_texts = FixedSignature(kernels.keep_texts)
 
 SEED = np.uint64(int.from_bytes(os.urandom(8), "little"))
 
@@ -30,7 +30,7 @@ class TextCache:
     Attributes
     ----------
     table : kernels.TextTable
-        Valid until the next `make_room` or `keep`.
+        Valid until the next `reserve` or `keep`.
     """
 
     def __init__(self) -> None:
@@ -43,7 +43,7 @@ class TextCache:
         bit_count = sum(map(len, found.values()))
         if len(texts) > TEXTS_MAX or heap + 4 * bit_count > SIZE_BYTES_MAX:
             return  # the next batch will not repeat it all
-        self.make_room(len(texts), heap, bit_count)
+        self.reserve(len(texts), heap, bit_count)
         offset = np.zeros(len(texts) + 1, np.int64)
         np.cumsum([len(text) for text in texts], out=offset[1:])
         bit_offset = np.zeros(len(texts) + 1, np.int64)
@@ -59,7 +59,7 @@ class TextCache:
         )
         assert status == OK, "room was made before"
 
-    def make_room(self, count: int, heap_bytes: int, bit_count: int) -> None:
+    def reserve(self, count: int, heap_bytes: int, bit_count: int) -> None:
         """Make sure that so many more texts, bytes and bits fit; forget everything when that is too much."""
         table = self.table
         texts_used, heap_used, stamp = table.state.tolist()

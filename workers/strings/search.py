@@ -21,12 +21,12 @@ from pubsub_cluster.language.strings.needles import needles_of
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.kernels._jit import OK, Settled
+from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.strings.automata import MachineNeedles, build_machines, folding, told_stamps
+from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.like import encode_likes
 
@@ -37,7 +37,7 @@ TESTED_KEPT_BYTES_MAX = 16_384
 """The same, where tests are made one by one."""
 
 _PAIRS_MIN = 4_096
-_find_bits = Settled(kernels.find_bits)
+_find_bits = FixedSignature(kernels.find_bits)
 
 
 class _Group:
@@ -46,8 +46,8 @@ class _Group:
     def __init__(self, is_any: bool) -> None:
         self.is_any = is_any
         self.always: list[int] = []
-        self.folded = MachineNeedles(True, {})
-        self.exact = MachineNeedles(False, {})
+        self.folded = AutomatonNeedles(True, {})
+        self.exact = AutomatonNeedles(False, {})
         self.tested: list[int] = []
         self.networks: list[tuple[int, str]] = []
         self.has_prompts = False
@@ -73,9 +73,9 @@ class _Group:
         """Give the bits whose predicates may have to be tested; some repeatedly."""
         yield from self.tested
         yield from (~bit for bit in self.always if bit < 0)
-        for machine in (self.folded, self.exact):
-            for told in machine.outputs.values():
-                yield from (~bit for bit in told if bit < 0)
+        for automaton in (self.folded, self.exact):
+            for outputs in automaton.outputs.values():
+                yield from (~bit for bit in outputs if bit < 0)
 
     @property
     def is_slow(self) -> bool:
@@ -96,7 +96,7 @@ class _Group:
     def output_max(self) -> int:
         """Outputs that one text may give."""
         return len(self.always) + sum(
-            len(told) for machine in (self.folded, self.exact) for told in machine.outputs.values()
+            len(outputs) for automaton in (self.folded, self.exact) for outputs in automaton.outputs.values()
         )
 
 
@@ -176,9 +176,9 @@ class TextSearch:
         self._any_group = len(ordered) - 1 if self.looks_at_all else kernels.NO_GROUP
         self._tested = [group.tested for group in ordered]
         self._networks = [Networks(group.networks) for group in ordered]
-        self._groups, machines = _arrays_of(ordered, self._predicates)
-        self._machines = build_machines(machines)
-        self._told = told_stamps(self._machines)
+        self._groups, automata = _arrays_of(ordered, self._predicates)
+        self._automata = build_automata(automata)
+        self._stamps = needle_stamps(self._automata)
         self._output_max = max(group.output_max for group in ordered)
         self._cache = TextCache()
         self._out = (np.empty(_PAIRS_MIN, np.int32), np.empty(_PAIRS_MIN, np.int32))
@@ -229,7 +229,7 @@ class TextSearch:
         """
         row_count = len(rows.event)
         slow = (
-            self._told,
+            self._stamps,
             np.empty(2 * row_count, np.int32),
             np.empty(2 * row_count, np.int32),
             np.empty(4 * row_count, np.int64),
@@ -238,16 +238,16 @@ class TextSearch:
         while True:
             scalars = (row, turn, count, slow_count, self._any_group, SEED)
             status, row, turn, count, slow_count = _find_bits(
-                rows, self._groups, self._machines, folding(), self._cache.table, scalars, self._out, slow
+                rows, self._groups, self._automata, folding(), self._cache.table, scalars, self._out, slow
             )
             if status == OK:
                 break
             if count + self._output_max > len(self._out[0]):
-                room = np.empty(len(self._out[0]) + self._output_max, np.int32)
-                self._out = (np.concatenate((self._out[0], room)), np.concatenate((self._out[1], room)))
+                extra = np.empty(len(self._out[0]) + self._output_max, np.int32)
+                self._out = (np.concatenate((self._out[0], extra)), np.concatenate((self._out[1], extra)))
             else:
                 size = int(rows.stop[row] - rows.start[row])
-                self._cache.make_room(1, size, self._output_max)
+                self._cache.reserve(1, size, self._output_max)
         event, bit = self._out[0][:count], self._out[1][:count]
         if slow_count == 0:
             return event.copy(), bit.copy()
@@ -266,17 +266,17 @@ class TextSearch:
             key = group, bytes(data[rows.start[row] : rows.stop[row]])
             more = tested.get(key)
             if more is None:
-                told = bit[span[2 * number] : span[2 * number + 1]].tolist()
-                more = tested[key] = self._bits_tested(group, key[1].decode(), told)
+                outputs = bit[span[2 * number] : span[2 * number + 1]].tolist()
+                more = tested[key] = self._bits_tested(group, key[1].decode(), outputs)
                 if len(key[1]) <= self._groups.known_max[group]:
-                    found[key] = [one for one in told if one >= 0] + more
+                    found[key] = [one for one in outputs if one >= 0] + more
             events += [int(rows.event[row])] * len(more)
             bits += more
         self._cache.keep(found)
         return np.array(events, np.int32), np.array(bits, np.int32)
 
-    def _bits_tested(self, group: int, text: str, told: list[int]) -> list[int]:
-        tests = [~one for one in told if one < 0] + self._tested[group]
+    def _bits_tested(self, group: int, text: str, outputs: list[int]) -> list[int]:
+        tests = [~one for one in outputs if one < 0] + self._tested[group]
         bits = [bit for bit in dict.fromkeys(tests) if self._test_of(bit)(text)]
         return bits + self._networks[group].bits_of(text)
 
@@ -289,17 +289,17 @@ class TextSearch:
 
 def _arrays_of(
     groups: Sequence[_Group], prompted: Mapping[int, Predicate]
-) -> tuple[kernels.Groups, list[MachineNeedles]]:
+) -> tuple[kernels.Groups, list[AutomatonNeedles]]:
     """Return the groups for the kernel, and the machines that there are."""
-    machines: list[MachineNeedles] = []
-    machine = np.full(2 * len(groups), kernels.NO_MACHINE, np.int32)
+    automata: list[AutomatonNeedles] = []
+    automaton = np.full(2 * len(groups), kernels.NO_AUTOMATON, np.int32)
     for number, group in enumerate(groups):
         for kind, needles in enumerate((group.folded, group.exact)):
             if needles.outputs:
-                machine[2 * number + kind] = len(machines)
-                machines.append(needles)
+                automaton[2 * number + kind] = len(automata)
+                automata.append(needles)
     arrays = kernels.Groups(
-        frozen(machine),
+        frozen(automaton),
         kernel_input(np.cumsum([0, *(len(group.always) for group in groups)]), np.int32),
         kernel_input(np.array([bit for group in groups for bit in group.always], np.int32), np.int32),
         frozen(np.array([group.is_slow for group in groups], np.uint8)),
@@ -308,4 +308,4 @@ def _arrays_of(
         frozen(np.array([group.output_max for group in groups], np.int64)),
         *encode_likes(prompted),
     )
-    return arrays, machines
+    return arrays, automata

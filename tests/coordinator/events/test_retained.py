@@ -23,8 +23,8 @@ from pubsub_cluster.protocol.messages import Answer
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained import store as store_module
-from pubsub_cluster.workers.retained.process import Answering, Question
-from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, told_as_json
+from pubsub_cluster.workers.retained.process import PendingQuery, QueryRunner
+from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, matches_as_json
 
 EVERY = NormalForm((), ((),))
 HAS_X = NormalForm((Predicate(PredicateKind.EXISTS, "x"),), ((0,),))
@@ -43,7 +43,7 @@ class Store:
 
     def told(self, now: int, form: NormalForm = EVERY, version: int = 1, most: int = 1_000) -> list[Any]:
         count, told = self.events.matching(form, version, now, most)
-        numbers = [msgspec.json.decode(text)["event"]["n"] for text in told_as_json(told)]
+        numbers = [msgspec.json.decode(text)["event"]["n"] for text in matches_as_json(told)]
         assert len(numbers) == min(count, most)
         return numbers
 
@@ -231,9 +231,9 @@ def test_a_publisher_that_is_too_fast_is_told_so(monkeypatch: pytest.MonkeyPatch
 def test_a_question_is_answered_in_slices_and_in_time() -> None:
     store = Store()
     store.add([1, 2], 0, 100)
-    answering = Answering(EMPTY_SCHEMA, DEFAULT_LIMITS, store.events)
+    answering = QueryRunner(EMPTY_SCHEMA, DEFAULT_LIMITS, store.events)
     items = [wire.Wanted(1, b'"n = 1"'), wire.Wanted(1, b'{"attr": "n", "op": ">", "value": 5}')]
-    question = Question(wire.Ask(0, 50, 10, [*items, wire.Wanted(1, b'"n >"')]), until_s=1e12)
+    question = PendingQuery(wire.Ask(0, 50, 10, [*items, wire.Wanted(1, b'"n >"')]), until_s=1e12)
     for done in range(3):
         assert len(question.answers) == done and not question.is_done
         answering.work(question, until_s=0.0)
@@ -241,9 +241,9 @@ def test_a_question_is_answered_in_slices_and_in_time() -> None:
     told = orjson.loads(found)
     assert (told["count"], told["events"][0]["event"], none) == (1, {"n": 1}, b"")
     assert "could not be searched" in orjson.loads(defect)["error"]["condition"]
-    question = Question(wire.Ask(0, 50, 10, items), until_s=0.0)
+    question = PendingQuery(wire.Ask(0, 50, 10, items), until_s=0.0)
     answering.work(question, until_s=1e12)
     assert question.is_done and all("error" in orjson.loads(answer) for answer in question.answers)
-    question = Question(wire.Ask(0, 50, 10, items[:1]), until_s=1e12, room_bytes=1)
+    question = PendingQuery(wire.Ask(0, 50, 10, items[:1]), until_s=1e12, room_bytes=1)
     answering.work(question, until_s=1e12)
     assert orjson.loads(question.answers[0]) == {"count": 1, "events": []}

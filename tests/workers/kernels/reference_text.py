@@ -9,7 +9,7 @@ from pubsub_cluster.language.values import fold
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
 from pubsub_cluster.workers.kernels.strings import like
 from pubsub_cluster.workers.kernels.strings.automaton import HAS_NEXT, NO_NEEDLE, START_BYTE, STOP_BYTE
-from pubsub_cluster.workers.kernels.strings.bits import HEAP_USED, NO_GROUP, NO_MACHINE, STAMP, TEXT_COUNT
+from pubsub_cluster.workers.kernels.strings.bits import HEAP_USED, NO_AUTOMATON, NO_GROUP, STAMP, TEXT_COUNT
 
 _STATE_BITS = 28
 
@@ -172,8 +172,8 @@ def find_bits(
             out_bit[count : count + len(bits)] = bits
             count += len(bits)
         if group != NO_GROUP and found < 0:
-            for machine in groups.machine[2 * group : 2 * group + 2]:
-                if machine != NO_MACHINE:
+            for machine in groups.automaton[2 * group : 2 * group + 2]:
+                if machine != NO_AUTOMATON:
                     table.state[STAMP] += 1
                     stamps = told, table.state[STAMP]
                     count = search_text(at, machine, machines, folding, stamps, (out_bit, count))

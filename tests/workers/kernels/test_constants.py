@@ -9,7 +9,7 @@ import pytest
 
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.workers.kernels.matching import calibration as kernels
-from pubsub_cluster.workers.kernels.tables import Facts, Kept, blobs_of
+from pubsub_cluster.workers.kernels.tables import EventFacts, Survivors, blobs_of
 from pubsub_cluster.workers.kernels.tables import Tests as LabelTests
 
 WAYS, TABLES, EVENTS = 6, 4, 5
@@ -114,8 +114,8 @@ def check(word: np.ndarray, label: np.ndarray) -> int:
     blobs = blobs_of(word)
     given = (
         LabelTests(none, np.zeros(1, np.int32), none),
-        Facts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8)),
+        EventFacts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8)),
         none,
     )
-    kept = Kept(np.zeros(48, np.int32), mark.view(np.uint8), mark)
+    kept = Survivors(np.zeros(48, np.int32), mark.view(np.uint8), mark)
     return int(kernels.check_sections(np.zeros(1, np.int64), 1, blobs, given, kept))

@@ -12,7 +12,8 @@ from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.strings.search import TextRows, TextSearch
+from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.strings.search import TextSearch
 
 # One to four bytes, shared first bytes, sizes that change when folded, signs 0x20 apart, and wildcards.
 LETTERS = "aAbkK\u212as\u017féÉèßẞȺⱥİ€😀𐐀𐐨@`\x00 \n*?\\"

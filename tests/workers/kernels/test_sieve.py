@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
-from pubsub_cluster.workers.events.line_prefilter import LineSieve
+from pubsub_cluster.workers.events.line_prefilter import LinePrefilter
 
 LETTERS = "abks:\\u0.@`["
 literals = st.lists(st.text(st.sampled_from(LETTERS), min_size=3, max_size=7), min_size=1, max_size=5)
@@ -27,14 +27,16 @@ def passing_plainly(wanted: list[str], some: list[bytes]) -> list[bool]:
 
 @given(literals, lines)
 def test_lines_with_a_literal_pass(wanted: list[str], some: list[bytes]) -> None:
-    assert LineSieve(literal.encode() for literal in wanted).passing(some) == passing_plainly(wanted, some)
+    assert LinePrefilter(literal.encode() for literal in wanted).passing(some) == passing_plainly(
+        wanted, some
+    )
 
 
 @given(st.text(st.sampled_from(LETTERS), min_size=3, max_size=9), st.integers(0, 5), st.integers(0, 5))
 def test_a_literal_passes_at_every_place(literal: str, before: int, after: int) -> None:
     line = b"-" * before + literal.upper().encode() + b"-" * after
     cut = [line[:before], line[before + 1 :], line]
-    found = LineSieve([literal.encode()]).passing(cut)
+    found = LinePrefilter([literal.encode()]).passing(cut)
     assert found == passing_plainly([literal], cut)
     assert found[2]
 
@@ -46,7 +48,7 @@ def test_what_the_expression_lets_pass_passes(wanted: list[str], some: list[byte
     assert (needed is None) == (test is None)
     if needed is None or test is None or min(map(len, needed)) < 3:
         return
-    for passes, line in zip(LineSieve(needed).passing(some), some, strict=True):
+    for passes, line in zip(LinePrefilter(needed).passing(some), some, strict=True):
         assert passes or not test(line)
 
 

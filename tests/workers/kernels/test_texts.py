@@ -13,9 +13,10 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKin
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
 from pubsub_cluster.workers.kernels.strings import automaton, bits
-from pubsub_cluster.workers.strings.automata import MachineNeedles, build_machines, folding, told_stamps
+from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
-from pubsub_cluster.workers.strings.search import TextRows, TextSearch
+from pubsub_cluster.workers.strings.search import TextSearch
 from tests.workers.kernels import reference_text
 
 # Folded letters of one to four bytes, those that change their size when folded, and signs.
@@ -26,7 +27,7 @@ outputs = st.dictionaries(words, st.lists(st.integers(0, 5), min_size=1, max_siz
 FREE = ~np.uint64(0)
 
 
-def needles_of(found: list[tuple[bool, dict[str, list[int]]]]) -> list[MachineNeedles]:
+def needles_of(found: list[tuple[bool, dict[str, list[int]]]]) -> list[AutomatonNeedles]:
     """Return machines whose needles are folded as they must be, some bound to an end of the text."""
     ends = (b"", b""), (b"\xfe", b""), (b"", b"\xff"), (b"\xfe", b"\xff")
     machines = []
@@ -35,7 +36,7 @@ def needles_of(found: list[tuple[bool, dict[str, list[int]]]]) -> list[MachineNe
         for number, (word, output) in enumerate(told.items()):
             before, after = ends[number % 4]
             needles[before + (word.lower() if folds else word).encode() + after] = output
-        machines.append(MachineNeedles(folds, needles))
+        machines.append(AutomatonNeedles(folds, needles))
     return machines
 
 
@@ -44,7 +45,7 @@ machine_lists = st.lists(st.tuples(st.booleans(), outputs), min_size=1, max_size
 
 @settings(max_examples=60)
 @given(machines=machine_lists)
-def test_tries_and_links(machines: list[MachineNeedles]) -> None:
+def test_tries_and_links(machines: list[AutomatonNeedles]) -> None:
     """States, the edges between them, where they fail to and what ends in them."""
     needles = [needle for machine in machines for needle in machine.outputs]
     numbers = np.repeat(np.arange(len(machines)), [len(m.outputs) for m in machines]).astype(np.int32)
@@ -144,7 +145,7 @@ def test_find_bits(held: list[Predicate], found: list[tuple[int, int, str]], roo
 def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -> list[Any]:
     """Return all that a run over rows leaves behind, with more room each time that it is short of it."""
     table, row_count = fresh_table(), len(rows.event)
-    told = told_stamps(search._machines)
+    told = needle_stamps(search._automata)
     slow = (told, *(np.full(times * row_count, -1, np.int32) for times in (2, 2)))
     spans = np.full(4 * row_count, -1, np.int64)
     out = np.full(room, -1, np.int32), np.full(room, -1, np.int32)
@@ -153,7 +154,7 @@ def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -
     while True:
         scalars = (*at, search._any_group, SEED)
         status, *rest = run.find_bits(
-            rows, search._groups, search._machines, folding(), table, scalars, out, (*slow, spans)
+            rows, search._groups, search._automata, folding(), table, scalars, out, (*slow, spans)
         )
         at = tuple(int(number) for number in rest)
         steps.append((int(status), *at))
@@ -207,4 +208,4 @@ def test_arrange_bits(pairs: list[tuple[int, int]]) -> None:
 
 def test_machines_of_no_needles() -> None:
     """There are none to search."""
-    assert len(build_machines([]).edge) == 0
+    assert len(build_automata([]).edge) == 0

@@ -103,5 +103,5 @@ def test_the_widest_event_has_room(with_gaps: bool, monkeypatch: pytest.MonkeyPa
     found = engine.match_batch(engine.read(payload.header, payload.buffers), 1, catalogue.writer.counts())
     raw = decode_payload(payload.header, payload.buffers)
     index = engine._generations[1].base
-    assert len(index._scratch.raised) >= 3, "x, y and t"
+    assert len(index._scratch.event_points) >= 3, "x, y and t"
     assert rows_of_events(found) == rows_of_events(engine.match(raw, 1, catalogue.writer.counts()))

@@ -16,7 +16,7 @@ def test_a_part_that_another_process_runs_comes_last(tmp_path: Path, monkeypatch
     monkeypatch.setattr(_cache, "STORE", store)
     seen: list[str] = []
     with store.lock("a"):
-        _jit.compile_together({part: functools.partial(seen.append, part) for part in "abc"})
+        _jit.compile_cooperatively({part: functools.partial(seen.append, part) for part in "abc"})
     assert seen == ["b", "c", "a"]
 
 

@@ -14,8 +14,8 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     COUNT_BITS,
     COUNT_MASK,
     ENTRY_WIDTH,
-    HUNG_PAIRS,
-    HUNG_SINGLE,
+    HAS_PAIR_KEYS,
+    HAS_SINGLE_KEYS,
     KEPT_MAX,
     ONE_LABEL,
     ClauseList,
@@ -137,11 +137,11 @@ def literals_hold(clause: int, tables: KeyedTables, base: int, facts: KeyedFacts
 
 @routine
 def check_clause(
-    entry: int, tables: KeyedTables, given: EventLabels, moment: EventScope, out: tuple[I4, I4, int]
+    entry: int, tables: KeyedTables, labels: EventLabels, scope: EventScope, out: tuple[I4, I4, int]
 ) -> int:
     """Tell the row of the clause of an entry if it holds; as `check_list`."""
-    base, facts, entry_label = given
-    event, row_stop, version, stamp, removed_version = moment
+    base, facts, entry_label = labels
+    event, row_stop, version, stamp, removed_version = scope
     out_event, out_row, count = out
     clause = int64(tables.entry_clause[entry])
     if not literals_hold(clause, tables, base, facts, entry_label):  # as most: no word of a row is read
@@ -162,7 +162,7 @@ def check_clause(
 
 @leaf
 def check_list(
-    clauses: ClauseList, tables: KeyedTables, given: EventLabels, moment: EventScope, out: tuple[I4, I4, int]
+    clauses: ClauseList, tables: KeyedTables, labels: EventLabels, scope: EventScope, out: tuple[I4, I4, int]
 ) -> int:
     """Tell the rows of a list whose clauses hold for an event with one value per attribute.
 
@@ -183,7 +183,7 @@ def check_list(
     int
         How many pairs there are; more than there is room for if not all could be told.
     """
-    base, facts, _ = given
+    base, facts, _ = labels
     out_event, out_row, count = out
     intervals, kept = tables.entry, facts.kept
     end = clauses.first + clauses.size
@@ -195,7 +195,7 @@ def check_list(
         for number in range(left):
             passed = int64(kept[Index(number)])
             if is_inside(int64(intervals[Index(ENTRY_WIDTH * passed + 1)]), base, facts.code_of):
-                count = check_clause(passed, tables, given, moment, (out_event, out_row, count))
+                count = check_clause(passed, tables, labels, scope, (out_event, out_row, count))
     return count
 
 
@@ -209,7 +209,7 @@ def find_list(first: int, second: int, tables: KeyedTables) -> ClauseList:
 
 
 @leaf
-def keep_list(clauses: ClauseList, pending: I4, found: int, entry: U4) -> int:
+def queue_list(clauses: ClauseList, pending: I4, found: int, entry: U4) -> int:
     """Ask for a list and put it where it waits; return how many wait."""
     if clauses.size > 0:
         pending[Index(2 * found)] = clauses.first
@@ -228,7 +228,7 @@ def find_lists(
     access: KeyedAccess,
     tables: KeyedTables,
     half: tuple[int, KeyedFacts],
-    room: int,
+    offset: int,
 ) -> int:
     """Find the lists of an event with one value per attribute and few keys, and ask for them.
 
@@ -237,7 +237,7 @@ def find_lists(
     span : tuple of (int, int)
         Its entries.
     attributes : tuple of (int32[], int32[])
-        `hung_attribute` and `entry_attribute`: the fewer of both are gone through.
+        `key_attribute` and `entry_attribute`: the fewer of both are gone through.
     access, tables : KeyedAccess, KeyedTables
     half : tuple
         First item of the event's half, KeyedFacts.
@@ -251,44 +251,44 @@ def find_lists(
     """
     base, facts = half
     label_start = access.label_start
-    found = room
-    hung_attribute, entry_attribute = attributes
-    by_hung = hung_attribute.shape[0] <= span.stop - span.first
-    for number in range(hung_attribute.shape[0] if by_hung else span.stop - span.first):
-        if by_hung:
-            attribute = int64(hung_attribute[Index(number)])
+    found = offset
+    key_attribute, entry_attribute = attributes
+    by_key = key_attribute.shape[0] <= span.stop - span.first
+    for number in range(key_attribute.shape[0] if by_key else span.stop - span.first):
+        if by_key:
+            attribute = int64(key_attribute[Index(number)])
         else:
             attribute = int64(entry_attribute[Index(span.first + number)])
-        state = access.hung[Index(attribute)]
+        state = access.key_kinds[Index(attribute)]
         own = int64(facts.label_of[Index(base + attribute)])
         if state == 0 or own == 0:
             continue
         slot = label_start[Index(attribute)] + own
-        if state & HUNG_SINGLE:
+        if state & HAS_SINGLE_KEYS:
             clauses = find_list(slot, int64(ONE_LABEL), tables)
-            found = keep_list(clauses, facts.pending, found, tables.entry)
-        if state & HUNG_PAIRS:
+            found = queue_list(clauses, facts.pending, found, tables.entry)
+        if state & HAS_PAIR_KEYS:
             for pair in range(access.pair_start[Index(attribute)], access.pair_start[Index(attribute + 1)]):
                 second = int64(access.pair_second[Index(pair)])
                 label = int64(facts.label_of[Index(base + second)])
                 if label > 0:
                     clauses = find_list(slot, label_start[Index(second)] + label, tables)
-                    found = keep_list(clauses, facts.pending, found, tables.entry)
+                    found = queue_list(clauses, facts.pending, found, tables.entry)
     return found
 
 
 @routine
-def match_at_once(
+def match_unpipelined(
     span: Span,
     entries: tuple[I4, I4],
     access: KeyedAccess,
     tables: KeyedTables,
-    given: EventLabels,
-    moment: EventScope,
+    labels: EventLabels,
+    scope: EventScope,
     out: tuple[I4, I4, int],
 ) -> int:
     """Find and check the lists of any event, one after the other; as `find_lists` and `check_list`."""
-    base, facts, entry_label = given
+    base, facts, entry_label = labels
     entry_attribute, _ = entries
     out_event, out_row, count = out
     for entry in range(span.first, span.stop):
@@ -313,7 +313,7 @@ def match_at_once(
                     one = int64(tables.entry[ENTRY_WIDTH * at])
                     two = int64(tables.entry[ENTRY_WIDTH * at + 1])
                     if may_hold(one, base, facts.code_of) and may_hold(two, base, facts.code_of):
-                        count = check_clause(at, tables, given, moment, (out_event, out_row, count))
+                        count = check_clause(at, tables, labels, scope, (out_event, out_row, count))
     return count
 
 
@@ -321,7 +321,7 @@ def match_at_once(
 def match_keyed(
     tables: KeyedTables,
     access: KeyedAccess,
-    hung_attribute: I4,
+    key_attribute: I4,
     facts: KeyedFacts,
     events: tuple[I8, I4, I4],
     bounds: tuple[int, int, int, int, int],
@@ -333,7 +333,7 @@ def match_keyed(
     ===============  ======================================================================  ======
     tables           KeyedTables; stamps are written                                         in/out
     access           KeyedAccess                                                             in
-    hung_attribute   int32[]: attributes that keys hang off, those that `access` marks       in
+    key_attribute   int32[]: attributes that keys hang off, those that `access` marks       in
     facts            KeyedFacts                                                              in/out
     events           (entry_start int64[n+1], entry_attribute int32[], entry_label int32[])  in
     bounds           (first event, row to stop before, version, stamp of event 0, pairs      in
@@ -354,7 +354,7 @@ def match_keyed(
     half = int64(facts.label_of.shape[0] >> 1)
     event_count = int64(entry_start.shape[0] - 1)
     keys_more = int64(access.pair_second.shape[0])
-    late, late_stop = int64(-1), int64(0)
+    previous, previous_stop = int64(-1), int64(0)
     for event in range(first, event_count + 1):
         turn = int64(event & 1)
         span = Span(int64(0), int64(0))
@@ -364,30 +364,32 @@ def match_keyed(
             is_plain = write_event(span, entries, turn * half, access.code_shift, facts)
             is_plain &= span.stop - span.first + keys_more <= PENDING_MAX
             if is_plain:
-                attributes = hung_attribute, entry_attribute
+                attributes = key_attribute, entry_attribute
                 found = find_lists(span, attributes, access, tables, (turn * half, facts), turn * PENDING_MAX)
         kept = count
-        if late >= 0:
+        if previous >= 0:
             base = (1 - turn) * half
-            given = EventLabels(base, facts, entry_label)
-            moment = EventScope(late, row_stop, version, stamp + late, removed_version)
-            for at in range((1 - turn) * PENDING_MAX, late_stop):
+            labels = EventLabels(base, facts, entry_label)
+            scope = EventScope(previous, row_stop, version, stamp + previous, removed_version)
+            for at in range((1 - turn) * PENDING_MAX, previous_stop):
                 clauses = ClauseList(
                     int64(facts.pending[Index(2 * at)]), int64(facts.pending[Index(2 * at + 1)])
                 )
-                count = check_list(clauses, tables, given, moment, (out_event, out_row, count))
-            clear_event(Span(entry_start[late], entry_start[late + 1]), entry_attribute, base, facts)
+                count = check_list(clauses, tables, labels, scope, (out_event, out_row, count))
+            clear_event(Span(entry_start[previous], entry_start[previous + 1]), entry_attribute, base, facts)
             if count > out_event.shape[0]:
                 clear_event(span, entry_attribute, turn * half, facts)
-                return OVERFLOW, late, kept
-        late, late_stop = int64(event), found
+                return OVERFLOW, previous, kept
+        previous, previous_stop = int64(event), found
         if not is_plain:
             kept = count
-            given = EventLabels(turn * half, facts, entry_label)
-            moment = EventScope(int64(event), row_stop, version, stamp + event, removed_version)
-            count = match_at_once(span, entries, access, tables, given, moment, (out_event, out_row, count))
+            labels = EventLabels(turn * half, facts, entry_label)
+            scope = EventScope(int64(event), row_stop, version, stamp + event, removed_version)
+            count = match_unpipelined(
+                span, entries, access, tables, labels, scope, (out_event, out_row, count)
+            )
             clear_event(span, entry_attribute, turn * half, facts)
-            late = int64(-1)
+            previous = int64(-1)
             if count > out_event.shape[0]:
                 return OVERFLOW, int64(event), kept
     return OK, event_count, count

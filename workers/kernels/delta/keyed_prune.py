@@ -15,7 +15,7 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ENTRIES,
     KEY_WIDTH,
     KEYS,
-    LIST_ROOM_FIRST,
+    LIST_CAPACITY_MIN,
     LITERALS,
     LONGEST,
     PRUNED,
@@ -64,14 +64,14 @@ def keep_list(place: int, old: KeyedTables, new: KeyedTables, number: I4) -> Non
             kept += 1
     if kept == 0:
         return
-    room = int64(LIST_ROOM_FIRST)
-    while room < kept:  # a list is full when it has as many as a power of two (`keyed_rows.enter_clause`)
-        room *= 2
+    capacity = int64(LIST_CAPACITY_MIN)
+    while capacity < kept:  # a list is full when it has as many as a power of two (`keyed_rows.enter_clause`)
+        capacity *= 2
     key = find_key(old.key[place], new.key)
     new.key[key], new.key[key + 1] = old.key[place], (begin << COUNT_BITS) + kept
     new.used[KEYS] += 1
-    new.used[ENTRIES] = begin + room
-    new.used[LONGEST] = max(new.used[LONGEST], room)
+    new.used[ENTRIES] = begin + capacity
+    new.used[LONGEST] = max(new.used[LONGEST], capacity)
 
 
 @kernel

@@ -25,10 +25,10 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     COUNT_BITS,
     ENTRIES,
     ENTRY_WIDTH,
-    HUNG_SINGLE,
+    HAS_SINGLE_KEYS,
     KEY_WIDTH,
     KEYS,
-    LIST_ROOM_FIRST,
+    LIST_CAPACITY_MIN,
     LITERALS,
     LONGEST,
     NEEDED,
@@ -61,11 +61,11 @@ class RowSource(NamedTuple):
 
 
 @leaf
-def has_room(clause_count: int, tables: KeyedTables) -> bool:
+def has_capacity(clause_count: int, tables: KeyedTables) -> bool:
     """Say whether a row with so many clauses fits, whatever is in it."""
     used = tables.used
     predicates = used[PREDICATES] + ROW_LITERALS_MAX
-    entries = used[ENTRIES] + clause_count * (2 * used[LONGEST] + LIST_ROOM_FIRST)
+    entries = used[ENTRIES] + clause_count * (2 * used[LONGEST] + LIST_CAPACITY_MIN)
     return (
         2 * predicates <= tables.predicate_slot.shape[0]
         and predicates <= tables.predicate_catalogue.shape[0]
@@ -156,7 +156,7 @@ def choose_key(span: Span, tables: KeyedTables, access: KeyedAccess, point_of: I
             point_of[test[4 * (mine >> 1)]] = -1
     key = slot_of(one, test, label_start)
     if two < 0:
-        access.hung[test[4 * (one >> 1)]] |= HUNG_SINGLE
+        access.key_kinds[test[4 * (one >> 1)]] |= HAS_SINGLE_KEYS
         return key_of(key, int64(ONE_LABEL)), one, two
     return key_of(key, slot_of(two, test, label_start)), one, two
 
@@ -217,11 +217,11 @@ def enter_clause(
     if tables.key[at + 1] < 0:
         tables.key[at], tables.key[at + 1] = key, used[ENTRIES] << COUNT_BITS
         used[KEYS] += 1
-        used[ENTRIES] += LIST_ROOM_FIRST
-        used[LONGEST] = max(used[LONGEST], LIST_ROOM_FIRST)
+        used[ENTRIES] += LIST_CAPACITY_MIN
+        used[LONGEST] = max(used[LONGEST], LIST_CAPACITY_MIN)
     first = int64(tables.key[at + 1]) >> COUNT_BITS
     count = int64(tables.key[at + 1]) - (first << COUNT_BITS)
-    if count >= LIST_ROOM_FIRST and count & (count - 1) == 0:  # the room is the next power of two
+    if count >= LIST_CAPACITY_MIN and count & (count - 1) == 0:  # the room is the next power of two
         new = int64(used[ENTRIES])
         for number in range(count):
             move_entry(first + number, tables, new + number, tables)
@@ -367,7 +367,7 @@ def add_rows(
         literals = int64(rows.literal_start[clauses.stop]) - int64(rows.literal_start[clauses.first])
         holds = (end & 1) == 0 and clause_count <= ROW_CLAUSES_MAX and literals <= ROW_LITERALS_MAX
         if holds:
-            if not has_room(clause_count, tables):
+            if not has_capacity(clause_count, tables):
                 tables.used[NEEDED] = clause_count
                 return OVERFLOW, row, left_count
             holds = add_row(row, clauses, rows, sources, access, tables, point_of)

@@ -16,7 +16,7 @@ from pubsub_cluster.workers.kernels.tables import Index
 
 PREDICATES, SETS, SET_LABELS, CLAUSES, LITERALS, KEYS, ENTRIES, LONGEST, NEEDED = range(9)
 PRUNED, USED_SIZE = range(9, 11)
-"""Places of `KeyedTables.used`: how much of each array is in use, the room of the longest list, clauses of a
+"""PendingClusters of `KeyedTables.used`: how much of each array is in use, the room of the longest list, clauses of a
 row that found no room, and the last version at which a row that was left out was removed."""
 
 ROW_CLAUSES_MAX = 16
@@ -41,7 +41,7 @@ KEY_WIDTH = 2
 COUNT_BITS = 32
 """Of a list's number: entries, below the first entry."""
 COUNT_MASK = (1 << COUNT_BITS) - 1
-LIST_ROOM_FIRST = 4
+LIST_CAPACITY_MIN = 4
 """Entries that a list has room for at first, a power of two; it moves each time when it is full."""
 
 ONE_LABEL = 0xFFFF_FFFF
@@ -77,12 +77,12 @@ class KeyedAccess(NamedTuple):
     label_start: I8  # [A+1]
     pair_start: I4  # [A+1]
     pair_second: I4  # [pairs]
-    hung: U1  # [A]: HUNG_*
+    key_kinds: U1  # [A]: HUNG_*
     code_shift: U1  # [A]: bits of a label that its code is without
 
 
-HUNG_PAIRS, HUNG_SINGLE = 1, 2
-"""Bits of `KeyedAccess.hung`: there are pairs, or keys of one label."""
+HAS_PAIR_KEYS, HAS_SINGLE_KEYS = 1, 2
+"""Bits of `KeyedAccess.key_kinds`: there are pairs, or keys of one label."""
 
 
 class KeyedFacts(NamedTuple):

@@ -17,9 +17,9 @@ from pubsub_cluster.language.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (
-    BYTE_LEAST,
-    BYTE_MOST,
     DIRECT,
+    INT8_MAX,
+    INT8_MIN,
     Lookup,
     NumberLookup,
     number_label,
@@ -47,7 +47,7 @@ def load_integer(data: U1, at: int, item: int) -> int:
 
 
 @leaf
-def ask_block(data: U1, columns: I8, first: int) -> None:
+def prefetch_block(data: U1, columns: I8, first: int) -> None:
     """Ask for the numbers of the block of events that begins with `first`."""
     for at in range(columns.shape[0]):
         if columns[at, COLUMN_TYPE] != TEXTS:
@@ -76,7 +76,7 @@ def direct_labels(
     table = numbers.number_table[attribute]
     high = low + (numbers.number_table[attribute + 1] - table - 1)
     direct = numbers.direct_label
-    if item == 1 and low <= BYTE_LEAST and high >= BYTE_MOST:  # nothing is beyond: half the time
+    if item == 1 and low <= INT8_MIN and high >= INT8_MAX:  # nothing is beyond: half the time
         for place in range(first, stop, step):
             value = int64(int8(data[Index(at)]))
             label[Index(place)] = direct[Index(table - low + value)]
@@ -168,7 +168,7 @@ def encode_columns(
     for first in range(begin, until, BLOCK_EVENTS):
         stop = min(first + BLOCK_EVENTS, until)
         end = to + (stop - first) * width
-        ask_block(data, columns, stop)
+        prefetch_block(data, columns, stop)
         for at in range(width):
             kind, attribute = columns[at, COLUMN_TYPE], columns[at, COLUMN_ATTRIBUTE]
             valid, values = columns[at, COLUMN_VALID], columns[at, COLUMN_VALUES]

@@ -8,11 +8,11 @@ from pubsub_cluster.language.arrays import I4, I8, U1, U2
 from pubsub_cluster.workers.kernels.tables import (
     Areas,
     Digits,
-    Facts,
+    EventFacts,
     FlagLists,
-    Fronts,
     Parts,
     Points,
+    Prefilters,
     Probes,
     Programs,
     Slots,
@@ -74,7 +74,7 @@ class LiteralInputs(NamedTuple):
     """Everything needed to evaluate a literal on the current event."""
 
     tests: Tests
-    facts: Facts
+    facts: EventFacts
     entry_label: I4
 
 
@@ -112,12 +112,12 @@ class FactWriter(NamedTuple):
     attribute_point: I4
     flags: FlagLists
     has_labels: bool
-    raised: I4
+    event_points: I4
     cursor: I8
     flag_pair: U2
     has_fronts: bool
     label_shift: U1
-    fronts: Fronts
+    prefilters: Prefilters
 
 
 class Emitter(NamedTuple):

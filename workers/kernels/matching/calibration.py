@@ -13,7 +13,7 @@ from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.matching.arguments import LiteralInputs
 from pubsub_cluster.workers.kernels.matching.check import check_section
 from pubsub_cluster.workers.kernels.prefetch import prefetch
-from pubsub_cluster.workers.kernels.tables import Blobs, Facts, Kept, Tests
+from pubsub_cluster.workers.kernels.tables import Blobs, EventFacts, Survivors, Tests
 
 
 @kernel
@@ -150,7 +150,9 @@ def check_columns(column_count: int, blob: I4, flag: U1, survivor: I4) -> int:
 
 
 @kernel
-def check_sections(start: I8, group: int, blobs: Blobs, given: tuple[Tests, Facts, I4], kept: Kept) -> int:
+def check_sections(
+    start: I8, group: int, blobs: Blobs, inputs: tuple[Tests, EventFacts, I4], kept: Survivors
+) -> int:
     """Ask for `group` sections, then check each of them; return how many entries hold.
 
     Parameters
@@ -167,5 +169,5 @@ def check_sections(start: I8, group: int, blobs: Blobs, given: tuple[Tests, Fact
             prefetch(blobs.word, start[at])
             prefetch(blobs.word, start[at] + LINE_WORDS)
         for at in range(first, first + group):
-            found += check_section(start[at], blobs, LiteralInputs(*given), kept)[0]
+            found += check_section(start[at], blobs, LiteralInputs(*inputs), kept)[0]
     return found

@@ -37,11 +37,11 @@ from pubsub_cluster.workers.kernels.tables import (
     SEVERAL,
     Blobs,
     Digits,
-    Facts,
+    EventFacts,
     Index,
-    Kept,
     Parts,
     Programs,
+    Survivors,
     Tests,
 )
 
@@ -68,7 +68,7 @@ def label_passes(label: int, test: I4, at: int, set_start: I4, set_label: I4) ->
 
 
 @leaf
-def literal_holds(literal: int, tests: Tests, facts: Facts, entry_label: I4) -> bool:
+def literal_holds(literal: int, tests: Tests, facts: EventFacts, entry_label: I4) -> bool:
     """Say whether a literal holds for the event in scratch."""
     if literal < facts.flag.shape[0]:
         return facts.flag[Index(literal)] != 0
@@ -86,7 +86,7 @@ def literal_holds(literal: int, tests: Tests, facts: Facts, entry_label: I4) -> 
 
 
 @leaf
-def inside(code: int, lo: int, hi: int, facts: Facts, entry_label: I4) -> bool:
+def inside(code: int, lo: int, hi: int, facts: EventFacts, entry_label: I4) -> bool:
     """Say whether an interval holds; `code` is 2 * attribute + negated."""
     negated = (code & 1) == 1
     attribute = code >> 1
@@ -99,7 +99,7 @@ def inside(code: int, lo: int, hi: int, facts: Facts, entry_label: I4) -> bool:
 
 @leaf
 def interval_holds(
-    column: int, entry: int, is_narrow: bool, blobs: Blobs, facts: Facts, entry_label: I4
+    column: int, entry: int, is_narrow: bool, blobs: Blobs, facts: EventFacts, entry_label: I4
 ) -> bool:
     """Say whether the interval of an entry holds, in the column at word `column` of the blob."""
     if is_narrow:
@@ -139,9 +139,9 @@ def digits_match(at: int, table: int, combination: int, blob: I4, parts: Parts, 
 
 
 @leaf
-def runs_hold(at: int, run_count: int, blob: I4, given: LiteralInputs, survivor: I4) -> int:
+def runs_hold(at: int, run_count: int, blob: I4, inputs: LiteralInputs, survivor: I4) -> int:
     """List the entries of the runs whose literal holds in `survivor`; return how many."""
-    tests, facts, entry_label = given
+    tests, facts, entry_label = inputs
     count = 0
     first = 0
     for run in range(at, at + run_count):
@@ -155,7 +155,7 @@ def runs_hold(at: int, run_count: int, blob: I4, given: LiteralInputs, survivor:
 
 
 @leaf
-def first_hold(shape: SectionShape, at: int, blobs: Blobs, given: LiteralInputs, survivor: I4) -> int:
+def first_hold(shape: SectionShape, at: int, blobs: Blobs, inputs: LiteralInputs, survivor: I4) -> int:
     """List the entries that pass the first column at ``blob[at]`` in `survivor`.
 
     Parameters
@@ -169,7 +169,7 @@ def first_hold(shape: SectionShape, at: int, blobs: Blobs, given: LiteralInputs,
         How many pass; all without columns.
     """
     entry_count, flag_columns, interval_columns, test_columns, is_narrow = shape
-    tests, facts, entry_label = given
+    tests, facts, entry_label = inputs
     blob = blobs.word
     count = 0
     if flag_columns == 0 and interval_columns > 0:
@@ -190,11 +190,11 @@ def first_hold(shape: SectionShape, at: int, blobs: Blobs, given: LiteralInputs,
 
 @leaf
 def columns_hold(
-    shape: SectionShape, at: int, first: int, count: int, blobs: Blobs, given: LiteralInputs, survivor: I4
+    shape: SectionShape, at: int, first: int, count: int, blobs: Blobs, inputs: LiteralInputs, survivor: I4
 ) -> int:
     """Reduce `survivor` by the columns at ``blob[at]`` from number `first` on; return how many are left."""
     entry_count, flag_columns, interval_columns, test_columns, is_narrow = shape
-    tests, facts, entry_label = given
+    tests, facts, entry_label = inputs
     blob = blobs.word
     for column in range(first, flag_columns + interval_columns + test_columns):
         if count == 0:
@@ -229,7 +229,7 @@ def columns_hold(
 
 
 @leaf
-def check_section(start: int, blobs: Blobs, given: LiteralInputs, kept: Kept) -> tuple[int, int]:
+def check_section(start: int, blobs: Blobs, inputs: LiteralInputs, kept: Survivors) -> tuple[int, int]:
     """Check a section of any shape; list the entries that hold in `survivor`.
 
     Parameters
@@ -238,8 +238,8 @@ def check_section(start: int, blobs: Blobs, given: LiteralInputs, kept: Kept) ->
         Word of its head.
     blobs : Blobs
     given : tuple
-        Tests, Facts, and the labels of the batch's entries.
-    kept : Kept
+        Tests, EventFacts, and the labels of the batch's entries.
+    kept : Survivors
 
     Returns
     -------
@@ -268,7 +268,7 @@ def check_section(start: int, blobs: Blobs, given: LiteralInputs, kept: Kept) ->
     columns_at = at
     if (head & HEAD_RUNS) != 0:
         run_count = blob[at]
-        count = runs_hold(at + 1, run_count, blob, given, survivor)
+        count = runs_hold(at + 1, run_count, blob, inputs, survivor)
         at += 1 + 2 * run_count
         columns_at = at
         if flag_columns > 0:
@@ -276,12 +276,12 @@ def check_section(start: int, blobs: Blobs, given: LiteralInputs, kept: Kept) ->
         else:
             test_columns -= 1
     elif uniform_columns > 0:
-        _, facts, entry_label = given
+        _, facts, entry_label = inputs
         count, at = uniform_hold(at, (uniform_columns, entry_count), blobs, facts, entry_label, kept)
         columns_at = at
     else:
         shape = SectionShape(entry_count, flag_columns, interval_columns, test_columns, is_narrow)
-        count = first_hold(shape, at, blobs, given, survivor)
+        count = first_hold(shape, at, blobs, inputs, survivor)
         done = 1
         first_words = interval_words(entry_count, is_narrow)
         columns_at += entry_count if flag_columns > 0 or interval_columns == 0 else first_words
@@ -290,7 +290,7 @@ def check_section(start: int, blobs: Blobs, given: LiteralInputs, kept: Kept) ->
     if count == 0:
         return 0, targets
     shape = SectionShape(entry_count, flag_columns, interval_columns, test_columns, is_narrow)
-    return columns_hold(shape, columns_at, done, count, blobs, given, survivor), targets
+    return columns_hold(shape, columns_at, done, count, blobs, inputs, survivor), targets
 
 
 @leaf
@@ -326,9 +326,9 @@ def check_flags(start: int, blob: I4, flag: U1, survivor: I4) -> tuple[int, int]
 
 
 @routine
-def program_holds(program: int, programs: Programs, given: LiteralInputs) -> bool:
+def program_holds(program: int, programs: Programs, inputs: LiteralInputs) -> bool:
     """Run a Boolean program: its literals say step by step where to go on (`tuner.model.programs`)."""
-    tests, facts, entry_label = given
+    tests, facts, entry_label = inputs
     first = int64(programs.program_start[program])
     at = first
     while True:

@@ -18,26 +18,26 @@ from pubsub_cluster.shm.index.blob import (
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.matching.arguments import Emitter, LiteralInputs
 from pubsub_cluster.workers.kernels.matching.check import program_holds
-from pubsub_cluster.workers.kernels.matching.prefilter import late_holds
+from pubsub_cluster.workers.kernels.matching.prefilter import deferred_holds
 from pubsub_cluster.workers.kernels.matching.uniform import uniform_parts
 from pubsub_cluster.workers.kernels.scalars import int64, uint8
-from pubsub_cluster.workers.kernels.tables import Blobs, Fronts, Index, Kept
+from pubsub_cluster.workers.kernels.tables import Blobs, Index, Prefilters, Survivors
 
 
 @leaf
-def tell_rows(
+def emit_rows(
     found: int,
     targets: int,
     blob: I4,
     survivor: I4,
-    telling: Emitter,
-    given: LiteralInputs,
+    emitter: Emitter,
+    inputs: LiteralInputs,
     stamp: int,
     out: tuple[I4, int],
 ) -> int:
     """Append the rows of `found` survivors to `out` = (row int32[], count so far).
 
-    `telling` are `row_many`, `row_stamp`, Programs, `program_stamp`, and from which `row_many` on a
+    `emitter` are `row_many`, `row_stamp`, Programs, `program_stamp`, and from which `row_many` on a
     row is told once.
 
     Returns
@@ -47,7 +47,7 @@ def tell_rows(
         written).
     """
     out_row, count = out
-    row_many, row_stamp, programs, program_stamp, once_from = telling
+    row_many, row_stamp, programs, program_stamp, once_from = emitter
     for at in range(found):
         row = blob[Index(targets + survivor[Index(at)])]
         if row < 0:
@@ -55,7 +55,7 @@ def tell_rows(
             if program_stamp[program] == stamp:
                 continue
             program_stamp[program] = stamp
-            if not program_holds(program, programs, given):
+            if not program_holds(program, programs, inputs):
                 continue
             row = programs.program_row[program]
         elif once_from <= MANY_CLAUSES and row_many[Index(row)] >= once_from:
@@ -69,8 +69,8 @@ def tell_rows(
 
 
 @leaf
-def tell_once(found: int, targets: int, blob: I4, survivor: I4, out: tuple[I4, int]) -> int:
-    """Append the rows of `found` survivors, none of which can be told twice; as `tell_rows`."""
+def emit_unique(found: int, targets: int, blob: I4, survivor: I4, out: tuple[I4, int]) -> int:
+    """Append the rows of `found` survivors, none of which can be told twice; as `emit_rows`."""
     out_row, count = out
     for at in range(min(found, out_row.shape[0] - count)):
         out_row[Index(count + at)] = blob[Index(targets + survivor[Index(at)])]
@@ -78,7 +78,9 @@ def tell_once(found: int, targets: int, blob: I4, survivor: I4, out: tuple[I4, i
 
 
 @leaf
-def tell_few(start: int, entry_count: int, label: int, blobs: Blobs, out: tuple[I4, int]) -> tuple[int, int]:
+def emit_uniform(
+    start: int, entry_count: int, label: int, blobs: Blobs, out: tuple[I4, int]
+) -> tuple[int, int]:
     """Append the rows of a small section with one uniform column whose attribute has one value.
 
     There is room for all; what is written beyond the new count does not matter.
@@ -110,10 +112,10 @@ def tell_few(start: int, entry_count: int, label: int, blobs: Blobs, out: tuple[
 
 
 @leaf
-def tell_flags(
+def emit_flags(
     start: int, shape: tuple[int, int], blob: I4, flag: U1, out: tuple[I4, int]
 ) -> tuple[int, int]:
-    """Append the rows of a section of at most four entries that has only flag columns; as `tell_few`.
+    """Append the rows of a section of at most four entries that has only flag columns; as `emit_uniform`.
 
     How many entries there are is unpredictable, so four are looked at: the last one again instead of more.
 
@@ -152,8 +154,8 @@ def tell_flags(
 
 
 @leaf
-def tell_column(start: int, entry_count: int, blob: I4, flag: U1, out: tuple[I4, int]) -> tuple[int, int]:
-    """Append the rows of a section with one flag column; as `tell_few`."""
+def emit_column(start: int, entry_count: int, blob: I4, flag: U1, out: tuple[I4, int]) -> tuple[int, int]:
+    """Append the rows of a section with one flag column; as `emit_uniform`."""
     out_row, count = out
     targets = start + 1 + entry_count
     for at in range(start + 1, targets):
@@ -163,10 +165,10 @@ def tell_column(start: int, entry_count: int, blob: I4, flag: U1, out: tuple[I4,
 
 
 @leaf
-def tell_columns(
+def emit_columns(
     start: int, shape: tuple[int, int], blob: I4, flag: U1, survivor: I4, out: tuple[I4, int]
 ) -> tuple[int, int]:
-    """Append the rows of a section with two flag columns or more; as `tell_flags`.
+    """Append the rows of a section with two flag columns or more; as `emit_flags`.
 
     Only survivors of a column look at the next one, and what passes the last one is told at once.
     """
@@ -195,22 +197,24 @@ def tell_columns(
 
 
 @routine
-def tell_late(
-    late: int,
+def emit_deferred(
+    deferred: int,
     blobs: Blobs,
-    telling: Emitter,
-    given: LiteralInputs,
-    checking: tuple[Kept, Fronts],
+    emitter: Emitter,
+    inputs: LiteralInputs,
+    checking: tuple[Survivors, Prefilters],
     out: tuple[I4, int, int],
 ) -> int:
-    """Append the rows of `late` entries that passed a front, where their own rows hold; as `check_places`."""
+    """Append the rows of `deferred` entries that passed a front, where their own rows hold; as `check_clusters`."""
     out_row, count, stamp = out
-    kept, fronts = checking
-    _, facts, entry_label = given
+    kept, prefilters = checking
+    _, facts, entry_label = inputs
     kept.survivor[0] = 0
-    for number in range(late):
-        if late_holds(number, blobs, facts, entry_label, fronts):
-            target = fronts.target_at[Index(number)]
+    for number in range(deferred):
+        if deferred_holds(number, blobs, facts, entry_label, prefilters):
+            target = prefilters.target_at[Index(number)]
             one = int64(1)
-            count = tell_rows(one, target, blobs.word, kept.survivor, telling, given, stamp, (out_row, count))
+            count = emit_rows(
+                one, target, blobs.word, kept.survivor, emitter, inputs, stamp, (out_row, count)
+            )
     return count

@@ -97,10 +97,10 @@ def list_keys(
         How many keys are in `key`, the number of the first combination (-1: places were gone through), and
         where to go on; 0 when all have been listed.
     """
-    total, done, room = span
+    total, done, capacity = span
     by_place = total > areas.table_places[table]
     stop = areas.table_places[table] if by_place else total
-    last = min(done + room, stop)
+    last = min(done + capacity, stop)
     found = int64(0)
     for at in range(done, last):
         if not by_place:

@@ -42,21 +42,21 @@ from pubsub_cluster.workers.kernels.matching.arguments import (
 )
 from pubsub_cluster.workers.kernels.matching.check import check_flags, check_section, digits_match
 from pubsub_cluster.workers.kernels.matching.emit import (
-    tell_column,
-    tell_columns,
-    tell_few,
-    tell_flags,
-    tell_late,
-    tell_once,
-    tell_rows,
+    emit_column,
+    emit_columns,
+    emit_deferred,
+    emit_flags,
+    emit_rows,
+    emit_uniform,
+    emit_unique,
 )
 from pubsub_cluster.workers.kernels.matching.prefilter import (
-    LATE_MAX,
-    ask_front,
-    clear_fronts,
-    front_parts,
-    list_late,
-    write_fronts,
+    DEFERRED_MAX,
+    clear_prefilters,
+    defer_candidates,
+    prefetch_prefilter,
+    prefilter_offsets,
+    write_prefilters,
 )
 from pubsub_cluster.workers.kernels.matching.probe import collect_probes, collect_slots, resolve_probes
 from pubsub_cluster.workers.kernels.matching.scatter import (
@@ -69,7 +69,7 @@ from pubsub_cluster.workers.kernels.matching.scatter import (
 )
 from pubsub_cluster.workers.kernels.scalars import boolean, int32, int64, uint16
 from pubsub_cluster.workers.kernels.tables import (
-    CURSOR_RAISED,
+    CURSOR_POINTS,
     CURSOR_SINGLE,
     CURSOR_SIZE,
     PAIR_FAILS,
@@ -77,18 +77,18 @@ from pubsub_cluster.workers.kernels.tables import (
     SEVERAL,
     Blobs,
     Digits,
+    EventFacts,
     EventTables,
-    Facts,
-    Fronts,
     Index,
-    Kept,
     MatchTables,
     Parts,
-    Places,
+    PendingClusters,
     Points,
+    Prefilters,
     Probes,
     Scratch,
     Slices,
+    Survivors,
 )
 
 ONE_UNIFORM = HEAD_ONCE | 1 << UNIFORM_SHIFT
@@ -112,41 +112,43 @@ def is_closed(start: int, probe: int, blob: I4, parts: Parts, probes: Probes, di
 
 
 @leaf
-def check_places(
+def check_clusters(
     pending: int,
     blobs: Blobs,
-    telling: Emitter,
-    given: LiteralInputs,
+    emitter: Emitter,
+    inputs: LiteralInputs,
     probing: tuple[Parts, Digits, Probes],
-    places: Places,
-    checking: tuple[Kept, Fronts, bool],
+    clusters: PendingClusters,
+    checking: tuple[Survivors, Prefilters, bool],
     out: tuple[I4, int, int],
 ) -> int:
-    """Check all pending places of the blob; as `tell_rows`, `out` = (row, count so far, stamp).
+    """Check all pending places of the blob; as `emit_rows`, `out` = (row, count so far, stamp).
 
-    `checking` are Kept, Fronts, and whether memory of fronts is asked for, beyond the first line.
+    `checking` are Survivors, Prefilters, and whether memory of fronts is asked for, beyond the first line.
     """
-    kept, fronts, ask_fronts = checking
+    kept, prefilters, prefetch_ahead = checking
     out_row, count, stamp = out
     parts, digits, probes = probing
-    blob, survivor, facts = blobs.word, kept.survivor, given.facts
-    all_once = telling.once_from > MANY_CLAUSES and telling.programs.program_row.shape[0] == 0
-    late = int64(0)
+    blob, survivor, facts = blobs.word, kept.survivor, inputs.facts
+    all_once = emitter.once_from > MANY_CLAUSES and emitter.programs.program_row.shape[0] == 0
+    deferred = int64(0)
     for number in range(pending):
-        start = places.blob_at[Index(number)]
-        if ask_fronts and number + AHEAD < pending:
-            ask_front(places.blob_at[Index(number + AHEAD)], blob)
+        start = clusters.blob_at[Index(number)]
+        if prefetch_ahead and number + AHEAD < pending:
+            prefetch_prefilter(clusters.blob_at[Index(number + AHEAD)], blob)
         while True:
             head = blob[Index(start)]
             if head < 0:
-                before, offsets = late, front_parts(start, head, blob)
-                late = list_late(offsets, head, blobs, fronts, late)
-                if (head & HEAD_LABELS) != 0 and late > before:
-                    probe = places.blob_probe[Index(number)]
-                    late = before if is_closed(start, probe, blob, parts, probes, digits) else late
-                if late > LATE_MAX:
-                    count = tell_late(late, blobs, telling, given, (kept, fronts), (out_row, count, stamp))
-                    late = int64(0)
+                before, offsets = deferred, prefilter_offsets(start, head, blob)
+                deferred = defer_candidates(offsets, head, blobs, prefilters, deferred)
+                if (head & HEAD_LABELS) != 0 and deferred > before:
+                    probe = clusters.blob_probe[Index(number)]
+                    deferred = before if is_closed(start, probe, blob, parts, probes, digits) else deferred
+                if deferred > DEFERRED_MAX:
+                    count = emit_deferred(
+                        deferred, blobs, emitter, inputs, (kept, prefilters), (out_row, count, stamp)
+                    )
+                    deferred = int64(0)
                 if (head & HEAD_MORE) == 0:
                     break
                 start = offsets.targets + int64(head & ENTRY_MASK)
@@ -160,34 +162,36 @@ def check_places(
             if (head & ~(ENTRY_MASK | HEAD_MORE)) == ONE_UNIFORM:
                 label = facts.label_of[Index(blob[Index(start + 1)] >> COLUMN_SHIFT)]
             if label != SEVERAL and is_few:
-                count, targets = tell_few(start, entry_count, int64(label), blobs, (out_row, count))
+                count, targets = emit_uniform(start, entry_count, int64(label), blobs, (out_row, count))
             elif (head & HEAD_NOT_SIMPLE) == 0:
                 columns = int64(head >> FLAG_SHIFT) & FLAG_MASK
                 if is_few and entry_count <= 4:
                     shape = entry_count, columns
-                    count, targets = tell_flags(start, shape, blob, facts.flag, (out_row, count))
+                    count, targets = emit_flags(start, shape, blob, facts.flag, (out_row, count))
                 elif is_few and columns == 1:
-                    count, targets = tell_column(start, entry_count, blob, facts.flag, (out_row, count))
+                    count, targets = emit_column(start, entry_count, blob, facts.flag, (out_row, count))
                 elif is_once and columns > 1 and entry_count <= out_row.shape[0] - count:
                     shape = entry_count, columns
-                    count, targets = tell_columns(start, shape, blob, facts.flag, survivor, (out_row, count))
+                    count, targets = emit_columns(start, shape, blob, facts.flag, survivor, (out_row, count))
                 else:
                     found, targets = check_flags(start, blob, facts.flag, survivor)
             else:
-                found, targets = check_section(start, blobs, given, kept)
-                probe = places.blob_probe[Index(number)]
+                found, targets = check_section(start, blobs, inputs, kept)
+                probe = clusters.blob_probe[Index(number)]
                 if found > 0 and is_closed(start, probe, blob, parts, probes, digits):
                     found = int64(0)
             if found > 0:
                 if is_once:
-                    count = tell_once(found, targets, blob, survivor, (out_row, count))
+                    count = emit_unique(found, targets, blob, survivor, (out_row, count))
                 else:
-                    count = tell_rows(found, targets, blob, survivor, telling, given, stamp, (out_row, count))
+                    count = emit_rows(
+                        found, targets, blob, survivor, emitter, inputs, stamp, (out_row, count)
+                    )
             if (head & HEAD_MORE) == 0:
                 break
             start = targets + entry_count
-    if late > 0:
-        count = tell_late(late, blobs, telling, given, (kept, fronts), (out_row, count, stamp))
+    if deferred > 0:
+        count = emit_deferred(deferred, blobs, emitter, inputs, (kept, prefilters), (out_row, count, stamp))
     return count
 
 
@@ -197,11 +201,11 @@ def begin_event(
     ahead: int,
     tables: tuple[Points, Slices, I4],
     entries: EventEntries,
-    raised: I4,
+    event_points: I4,
     digits: Digits,
     cursor: I8,
 ) -> None:
-    """Write the digits of an event into scratch, and what else the cursor and `Scratch.raised` tell of it.
+    """Write the digits of an event into scratch, and what else the cursor and `Scratch.event_points` tell of it.
 
     Parameters
     ----------
@@ -217,29 +221,29 @@ def begin_event(
     points, slices, part_codes = tables
     clear_digits(ahead, entries, part_codes, digits.digit_of)
     turn = event & 1
-    room = turn * (raised.shape[0] >> 1)
-    found, is_single = write_digits(event, points, slices, entries, (raised, room), digits)
+    offset = turn * (event_points.shape[0] >> 1)
+    found, is_single = write_digits(event, points, slices, entries, (event_points, offset), digits)
     for at in range(CURSOR_SIZE):
         cursor[at] = 0
-    cursor[Index(CURSOR_RAISED + turn)] = found
+    cursor[Index(CURSOR_POINTS + turn)] = found
     cursor[Index(CURSOR_SINGLE + turn)] = 1 if is_single else 0
 
 
 @leaf
 def write_facts(
-    event: int, pair: int, entries: EventEntries, bits: tuple[I8, I4], raising: FactWriter, facts: Facts
+    event: int, pair: int, entries: EventEntries, bits: tuple[I8, I4], writer: FactWriter, facts: EventFacts
 ) -> None:
     """Write flags of an event, and labels if need be (`pair` is PAIR_HOLDS), or clear them (PAIR_FAILS).
 
-    `raising` are `attribute_point`, FlagLists, `has_labels`, `Scratch.raised`, `cursor`, `flag_pair`, and
-    (`has_fronts`, `label_shift`, Fronts).
+    `writer` are `attribute_point`, FlagLists, `has_labels`, `Scratch.event_points`, `cursor`, `flag_pair`, and
+    (`has_fronts`, `label_shift`, Prefilters).
     """
-    attribute_point, flags, has_labels, raised_point, cursor, flag_pair, has_fronts, label_shift, fronts = (
-        raising
+    attribute_point, flags, has_labels, point_list, cursor, flag_pair, has_fronts, label_shift, prefilters = (
+        writer
     )
     turn = event & 1
-    first = turn * (raised_point.shape[0] >> 1)
-    flag_points((raised_point, first, cursor[Index(CURSOR_RAISED + turn)]), pair, flag_pair)
+    first = turn * (point_list.shape[0] >> 1)
+    flag_points((point_list, first, cursor[Index(CURSOR_POINTS + turn)]), pair, flag_pair)
     set_flags(event, entries, bits, attribute_point, flags, flag_pair, pair)
     if has_labels:
         span = entries.start[event], entries.start[event + 1]
@@ -249,9 +253,9 @@ def write_facts(
             clear_labels(span, entries.attribute, facts.label_of)
         if has_fronts:
             if pair == PAIR_HOLDS:
-                write_fronts(span, entries.attribute, entries.label, label_shift, fronts)
+                write_prefilters(span, entries.attribute, entries.label, label_shift, prefilters)
             else:
-                clear_fronts(span, entries.attribute, fronts)
+                clear_prefilters(span, entries.attribute, prefilters)
 
 
 @leaf
@@ -288,68 +292,73 @@ def match_events(
     tuple of (status, int)
         OK and the event count, or OVERFLOW and the event to go on from with a longer `out_row`.
     """
-    first_event, stamp_base, ask, all_mine = start
+    first_event, stamp_base, use_prefetch, all_mine = start
     entries = EventEntries(events.entry_start, events.entry_attribute, events.entry_label)
-    points, areas, mine = tables.points, tables.areas, tables.partition_mine
+    points, areas, owned = tables.points, tables.areas, tables.partition_mine
     digits, facts, cursor = scratch.digits, scratch.facts, scratch.cursor
-    probes, places, raised = scratch.probes, scratch.places, scratch.raised
-    keyed = KeyTables(
+    probes, clusters, event_points = scratch.probes, scratch.clusters, scratch.event_points
+    key_tables = KeyTables(
         tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
     )
     known = points, tables.slices, tables.part_codes
-    slotted = SlotTables(tables.slots, points, tables.blobs.word)
+    slot_tables = SlotTables(tables.slots, points, tables.blobs.word)
     bits = events.bit_start, events.bit
-    raising = FactWriter(
+    writer = FactWriter(
         points.attribute_point,
         tables.flags,
         tables.has_labels,
-        raised,
+        event_points,
         cursor,
         scratch.flag_pair,
         tables.has_fronts,
         tables.label_shift,
-        scratch.fronts,
+        scratch.prefilters,
     )
-    asking = PrefetchLines(ask, not tables.has_fronts)
-    checking = scratch.kept, scratch.fronts, ask and tables.has_fronts
-    options = ProbeOptions(ask, all_mine)
+    lines = PrefetchLines(use_prefetch, not tables.has_fronts)
+    checking = scratch.kept, scratch.prefilters, use_prefetch and tables.has_fronts
+    options = ProbeOptions(use_prefetch, all_mine)
     count = int64(out_start[first_event])
     event, ahead, stop = int64(first_event), int64(-1), int64(events.entry_start.shape[0] - 1)
     probe_counts = int64(0), int64(0)
-    is_asked = False
+    is_probed = False
     # A literal would be a type of its own, for which all that takes it would be compiled once more.
     tables_done = boolean(False)
     is_new = True
     while event < stop:
-        is_checked, done, pending = is_asked, True, int64(0)
-        if is_asked:
-            pending = resolve_probes(probe_counts, areas, slotted.blob, probes, places, asking)
+        is_checked, done, pending = is_probed, True, int64(0)
+        if is_probed:
+            pending = resolve_probes(probe_counts, areas, slot_tables.blob, probes, clusters, lines)
             done = tables_done
-            if done and slotted.slots.cluster_start.shape[0] != 0:
-                how = asking, all_mine
-                pending, done = collect_slots(event, pending, slotted, events, cursor, places, mine, how)
+            if done and slot_tables.slots.cluster_start.shape[0] != 0:
+                slot_options = lines, all_mine
+                pending, done = collect_slots(
+                    event, pending, slot_tables, events, cursor, clusters, owned, slot_options
+                )
         # Keys of the next event are computed before this one is checked, unless its digits are needed still.
         target = event + 1 if is_checked and done else event
-        is_asked = target < stop and (not is_checked or (done and tables.is_exact))
-        if is_asked:
+        is_probed = target < stop and (not is_checked or (done and tables.is_exact))
+        if is_probed:
             if ahead < target:
-                begin_event(target, ahead, known, entries, raised, digits, cursor)
+                begin_event(target, ahead, known, entries, event_points, digits, cursor)
                 ahead, tables_done = target, False
             probing = ProbeState(digits, probes, scratch.key, cursor, tables_done)
-            probe_counts, tables_done = collect_probes(target, entries, keyed, probing, mine, options)
+            probe_counts, tables_done = collect_probes(target, entries, key_tables, probing, owned, options)
         if is_checked:
             if is_new:
-                write_facts(event, uint16(PAIR_HOLDS), entries, bits, raising, facts)
+                write_facts(event, uint16(PAIR_HOLDS), entries, bits, writer, facts)
             is_new = done
             once_from = once_from_of(cursor[CURSOR_SINGLE + (event & 1)], tables.many_max)
-            telling = Emitter(
+            emitter = Emitter(
                 tables.row_many, scratch.row_stamp, tables.programs, scratch.program_stamp, once_from
             )
             out = out_row, count, stamp_base + event
-            given, closing = LiteralInputs(tables.tests, facts, entries.label), (tables.parts, digits, probes)
-            count = check_places(pending, tables.blobs, telling, given, closing, places, checking, out)
+            inputs, closing = (
+                LiteralInputs(tables.tests, facts, entries.label),
+                (tables.parts, digits, probes),
+            )
+            count = check_clusters(pending, tables.blobs, emitter, inputs, closing, clusters, checking, out)
             if done:
-                write_facts(event, uint16(PAIR_FAILS), entries, bits, raising, facts)
+                write_facts(event, uint16(PAIR_FAILS), entries, bits, writer, facts)
                 if count > out_row.shape[0]:
                     return OVERFLOW, event
                 event += 1

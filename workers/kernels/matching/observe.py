@@ -34,12 +34,18 @@ from pubsub_cluster.workers.kernels.matching.arguments import (
     SlotTables,
 )
 from pubsub_cluster.workers.kernels.matching.check import interval_words
-from pubsub_cluster.workers.kernels.matching.prefilter import front_parts
+from pubsub_cluster.workers.kernels.matching.prefilter import prefilter_offsets
 from pubsub_cluster.workers.kernels.matching.probe import collect_probes, collect_slots, resolve_probes
 from pubsub_cluster.workers.kernels.matching.scatter import clear_digits, write_digits
 from pubsub_cluster.workers.kernels.matching.uniform import uniform_parts
 from pubsub_cluster.workers.kernels.scalars import boolean, int64
-from pubsub_cluster.workers.kernels.tables import CURSOR_SIZE, EventTables, MatchTables, Places, Scratch
+from pubsub_cluster.workers.kernels.tables import (
+    CURSOR_SIZE,
+    EventTables,
+    MatchTables,
+    PendingClusters,
+    Scratch,
+)
 
 PROBES, PLACES, CANDIDATES = 0, 1, 2
 KINDS = 3
@@ -50,7 +56,7 @@ def targets_of(start: int, blob: I4) -> int:
     """Return the word of the first target of a section (`shm.index.blob` has the form)."""
     head = blob[start]
     if head < 0:
-        return front_parts(start, head, blob).targets
+        return prefilter_offsets(start, head, blob).targets
     entry_count = int64(head & ENTRY_MASK)
     flag_columns = int64((head >> FLAG_SHIFT) & FLAG_MASK)
     uniform_columns = int64((head >> UNIFORM_SHIFT) & UNIFORM_MASK)
@@ -102,12 +108,12 @@ def table_of_item(item: int, direct_area: I8, direct_table: I4) -> int:
 
 
 @leaf
-def add_places(line: int, first: int, stop: int, seen: tuple[Places, I4], work: I8) -> None:
+def count_clusters(line: int, first: int, stop: int, seen: tuple[PendingClusters, I4], work: I8) -> None:
     """Add the pending places [first, stop) to line `line` of the counts."""
-    places, blob = seen
+    clusters, blob = seen
     for number in range(first, stop):
         work[line, PLACES] += 1
-        work[line, CANDIDATES] += candidates_at(places.blob_at[number], blob)
+        work[line, CANDIDATES] += candidates_at(clusters.blob_at[number], blob)
 
 
 @kernel
@@ -134,29 +140,29 @@ def observe_events(
     ===========  ======================================================================  ======
     """
     never = boolean(False)  # a literal would be a type of its own, as in `match_events`
-    how, asking = ProbeOptions(never, all_mine), PrefetchLines(never, never)
-    slot_how = asking, all_mine
+    options, lines = ProbeOptions(never, all_mine), PrefetchLines(never, never)
+    slot_options = lines, all_mine
     direct_area, direct_table = direct
     slots = work.shape[0] - 1
     entries = EventEntries(events.entry_start, events.entry_attribute, events.entry_label)
-    points, areas, blob, mine = tables.points, tables.areas, tables.blobs.word, tables.partition_mine
+    points, areas, blob, owned = tables.points, tables.areas, tables.blobs.word, tables.partition_mine
     digits = scratch.digits
-    cursor, probes, places = scratch.cursor, scratch.probes, scratch.places
-    keyed = KeyTables(
+    cursor, probes, clusters = scratch.cursor, scratch.probes, scratch.clusters
+    key_tables = KeyTables(
         tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
     )
-    slotted = SlotTables(tables.slots, points, blob)
-    seen = places, blob
+    slot_tables = SlotTables(tables.slots, points, blob)
+    seen = clusters, blob
     for event in range(stop):
         clear_digits(event - 1, entries, tables.part_codes, digits.digit_of)
-        write_digits(event, points, tables.slices, entries, (scratch.raised, int64(0)), digits)
+        write_digits(event, points, tables.slices, entries, (scratch.event_points, int64(0)), digits)
         for at in range(CURSOR_SIZE):
             cursor[at] = 0
         tables_done = never
         while not tables_done:
             probing = ProbeState(digits, probes, scratch.key, cursor, tables_done)
             (direct_count, hash_count), tables_done = collect_probes(
-                event, entries, keyed, probing, mine, how
+                event, entries, key_tables, probing, owned, options
             )
             # One at a time, so that it is known which table a place belongs to.
             for number in range(direct_count):
@@ -164,16 +170,18 @@ def observe_events(
                 work[line, PROBES] += 1
                 probes.direct_at[0] = probes.direct_at[number]
                 alone = int64(1), int64(0)
-                found = resolve_probes(alone, areas, blob, probes, places, asking)
-                add_places(line, int64(0), found, seen, work)
+                found = resolve_probes(alone, areas, blob, probes, clusters, lines)
+                count_clusters(line, int64(0), found, seen, work)
             for number in range(hash_count):
                 line = int64(probes.hash_table[number])
                 work[line, PROBES] += 1
                 probes.hash_key[0], probes.hash_at[0] = probes.hash_key[number], probes.hash_at[number]
                 alone = int64(0), int64(1)
-                found = resolve_probes(alone, areas, blob, probes, places, asking)
-                add_places(line, int64(0), found, seen, work)
+                found = resolve_probes(alone, areas, blob, probes, clusters, lines)
+                count_clusters(line, int64(0), found, seen, work)
         done = tables.slots.cluster_start.shape[0] == 0
         while not done:
-            pending, done = collect_slots(event, int64(0), slotted, events, cursor, places, mine, slot_how)
-            add_places(int64(slots), int64(0), pending, seen, work)
+            pending, done = collect_slots(
+                event, int64(0), slot_tables, events, cursor, clusters, owned, slot_options
+            )
+            count_clusters(int64(slots), int64(0), pending, seen, work)

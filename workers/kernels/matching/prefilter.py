@@ -1,8 +1,8 @@
-"""Fronts: which entries of a section may hold, eight at a time, before their rows are read
+"""Prefilters: which entries of a section may hold, eight at a time, before their rows are read
 (`shm.index.blob`).
 
 Few pass. Their rows lie elsewhere, so they are listed, their memory is asked for, and they are looked at
-together when all places have been seen: `Fronts` is that list, and what an event's labels are compared by.
+together when all places have been seen: `Prefilters` is that list, and what an event's labels are compared by.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from pubsub_cluster.workers.kernels.matching.arguments import PrefilterOffsets
 from pubsub_cluster.workers.kernels.matching.check import inside
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int32, int64, uint64
-from pubsub_cluster.workers.kernels.tables import Blobs, Facts, Fronts, Index
+from pubsub_cluster.workers.kernels.tables import Blobs, EventFacts, Index, Prefilters
 
 row_words = leaf(form.row_words)
 
-LATE_MAX = 256
+DEFERRED_MAX = 256
 """Entries on their way at a time; the list has room for those of the largest section beyond."""
 
-ASKED_WORDS = 128
+PREFETCH_WORDS_MAX = 128
 """Of a front at most: the machine itself asks for what is read in turn."""
 
 ONES = uint64(form.FRONT_ONES)
@@ -45,16 +45,18 @@ _CODE_BITS, _CODE_MASK = uint64(16), uint64(form.HALF_MAX)
 _NONE, _ONE, _SHIFT, _BYTES = uint64(0), uint64(1), uint64(7), uint64(255)
 
 
-def fronts_for(attribute_count: int, section_max: int) -> Fronts:
+def allocate_prefilters(attribute_count: int, section_max: int) -> Prefilters:
     """Return memory for so many attributes and entries of a section, as between events."""
     least, most = np.zeros(attribute_count, np.uint64), np.full(attribute_count, HALVES)
-    late = LATE_MAX + section_max
-    return Fronts(least, most, np.zeros(late, np.int64), np.zeros(late, np.int64), np.zeros(late, np.int32))
+    deferred = DEFERRED_MAX + section_max
+    return Prefilters(
+        least, most, np.zeros(deferred, np.int64), np.zeros(deferred, np.int64), np.zeros(deferred, np.int32)
+    )
 
 
 @leaf
-def write_fronts(
-    span: tuple[int, int], entry_attribute: I4, entry_label: I4, label_shift: U1, fronts: Fronts
+def write_prefilters(
+    span: tuple[int, int], entry_attribute: I4, entry_label: I4, label_shift: U1, prefilters: Prefilters
 ) -> None:
     """Write what the labels of the entries of `span` are compared by."""
     first, stop = span
@@ -62,27 +64,27 @@ def write_fronts(
     for entry in range(first, stop):
         attribute = entry_attribute[Index(entry)]
         if attribute == previous:
-            fronts.least[Index(attribute)] = ANY_LEAST
-            fronts.most[Index(attribute)] = ANY_MOST
+            prefilters.least[Index(attribute)] = ANY_LEAST
+            prefilters.most[Index(attribute)] = ANY_MOST
         else:
             label = ONES * uint64(entry_label[Index(entry)] >> label_shift[Index(attribute)])
-            fronts.least[Index(attribute)] = label
-            fronts.most[Index(attribute)] = HALVES - label
+            prefilters.least[Index(attribute)] = label
+            prefilters.most[Index(attribute)] = HALVES - label
         previous = attribute
 
 
 @leaf
-def clear_fronts(span: tuple[int, int], entry_attribute: I4, fronts: Fronts) -> None:
-    """Undo `write_fronts`."""
+def clear_prefilters(span: tuple[int, int], entry_attribute: I4, prefilters: Prefilters) -> None:
+    """Undo `write_prefilters`."""
     first, stop = span
     for entry in range(first, stop):
         attribute = entry_attribute[Index(entry)]
-        fronts.least[Index(attribute)] = _NONE
-        fronts.most[Index(attribute)] = HALVES
+        prefilters.least[Index(attribute)] = _NONE
+        prefilters.most[Index(attribute)] = HALVES
 
 
 @leaf
-def front_parts(start: int, head: int, blob: I4) -> PrefilterOffsets:
+def prefilter_offsets(start: int, head: int, blob: I4) -> PrefilterOffsets:
     """Return the words of the front, of the first row and of the first target, and the words of a row."""
     entry_count = int64(head & ENTRY_MASK)
     words = row_words(int64((head >> INTERVAL_SHIFT) & INTERVAL_MASK))
@@ -95,22 +97,24 @@ def front_parts(start: int, head: int, blob: I4) -> PrefilterOffsets:
 
 
 @leaf
-def ask_front(start: int, blob: I4) -> None:
+def prefetch_prefilter(start: int, blob: I4) -> None:
     """Ask for what follows the first line of a section: of a front all, up to a bound, else one line."""
     head = blob[Index(start)]
     words = int64(2 * LINE_WORDS)
     if head < 0:
         blocks = (int64(head & ENTRY_MASK) + (FRONT_ENTRIES - 1)) // FRONT_ENTRIES
-        words = min(2 + blocks * FRONT_WORDS, int64(ASKED_WORDS))
+        words = min(2 + blocks * FRONT_WORDS, int64(PREFETCH_WORDS_MAX))
     for line in range(LINE_WORDS, words, LINE_WORDS):
         prefetch(blob, start + line)
 
 
 @leaf
-def list_late(parts: PrefilterOffsets, head: int, blobs: Blobs, fronts: Fronts, count: int) -> int:
+def defer_candidates(
+    parts: PrefilterOffsets, head: int, blobs: Blobs, prefilters: Prefilters, count: int
+) -> int:
     """Add the entries that pass a front to the `count` that are on their way; return how many there are.
 
-    `parts` are as in `front_parts`.
+    `parts` are as in `prefilter_offsets`.
     """
     at, rows, targets, words = parts
     entry = int64(0)
@@ -121,8 +125,8 @@ def list_late(parts: PrefilterOffsets, head: int, blobs: Blobs, fronts: Fronts, 
             attribute = Index(code & _CODE_MASK)
             code >>= _CODE_BITS
             number = Index(block + 2 * column)
-            held &= blobs.long[number + Index(1)] + fronts.least[attribute]
-            held &= blobs.long[number + Index(2)] + fronts.most[attribute]
+            held &= blobs.long[number + Index(1)] + prefilters.least[attribute]
+            held &= blobs.long[number + Index(2)] + prefilters.most[attribute]
         while held != _NONE:
             low = held & (~held + _ONE)
             held ^= low
@@ -130,19 +134,21 @@ def list_late(parts: PrefilterOffsets, head: int, blobs: Blobs, fronts: Fronts, 
             mine = entry + int64((((low >> _SHIFT) - _ONE) & ONES) % _BYTES)
             row = rows + mine * words
             prefetch(blobs.word, row)
-            fronts.row_at[Index(count)] = row
-            fronts.target_at[Index(count)] = targets + mine
-            fronts.head[Index(count)] = head
+            prefilters.row_at[Index(count)] = row
+            prefilters.target_at[Index(count)] = targets + mine
+            prefilters.head[Index(count)] = head
             count += 1
         entry += FRONT_ENTRIES
     return count
 
 
 @leaf
-def late_holds(number: int, blobs: Blobs, facts: Facts, entry_label: I4, fronts: Fronts) -> bool:
+def deferred_holds(
+    number: int, blobs: Blobs, facts: EventFacts, entry_label: I4, prefilters: Prefilters
+) -> bool:
     """Say whether all intervals of a listed entry hold."""
-    half = 2 * fronts.row_at[Index(number)]
-    columns = int64((fronts.head[Index(number)] >> INTERVAL_SHIFT) & INTERVAL_MASK)
+    half = 2 * prefilters.row_at[Index(number)]
+    columns = int64((prefilters.head[Index(number)] >> INTERVAL_SHIFT) & INTERVAL_MASK)
     for at in range(half, half + 3 * columns, 3):
         code, lo, hi = (
             int64(blobs.half[Index(at)]),

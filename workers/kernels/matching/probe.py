@@ -41,7 +41,7 @@ from pubsub_cluster.workers.kernels.tables import (
     EventTables,
     Index,
     Parts,
-    Places,
+    PendingClusters,
     Points,
     Probes,
     Slots,
@@ -67,12 +67,12 @@ def prefix_of(table: int, parts: Parts, digit_of: I4) -> tuple[int, int]:
 
 
 @leaf
-def mine_of(table: int, mixed: int, mine: U1) -> int:
+def is_owned(table: int, mixed: int, owned: U1) -> int:
     """Return 1 where a key is of this shard, else 0: to count with.
 
     A branch on it would be foretold wrongly half of the time, which takes longer than the probe.
     """
-    return int64(mine[Index(partition_of(table, mixed, mine.shape[0]))])
+    return int64(owned[Index(partition_of(table, mixed, owned.shape[0]))])
 
 
 @leaf
@@ -80,9 +80,9 @@ def add_probe(
     probe: tuple[int, int, int, int],
     counts: tuple[int, int],
     areas: Areas,
-    mine: U1,
+    owned: U1,
     probes: Probes,
-    how: ProbeOptions,
+    options: ProbeOptions,
 ) -> tuple[int, int]:
     """Add one probe to the pending ones unless it is of another shard.
 
@@ -98,16 +98,16 @@ def add_probe(
     """
     table, mode, key, combination = probe
     direct_count, hash_count = counts
-    ask, all_mine = how
+    use_prefetch, all_mine = options
     if (mode & TABLE_DIRECT) != 0:
         at = areas.table_area[Index(table)] + key
         probes.direct_at[Index(direct_count)] = at
         if all_mine:
-            if ask:
+            if use_prefetch:
                 prefetch(areas.table_direct, at)
             return direct_count + 1, hash_count
-        one = mine_of(table, mix_key(key), mine)
-        if ask:
+        one = is_owned(table, mix_key(key), owned)
+        if use_prefetch:
             prefetch(areas.table_direct, at * one)
         return direct_count + one, hash_count
     at = areas.table_area[Index(table)] + (mix_key(key) & (areas.table_size[Index(table)] - 1))
@@ -115,20 +115,22 @@ def add_probe(
     probes.hash_at[Index(hash_count)] = at
     probes.hash_table[Index(hash_count)] = table
     probes.hash_combination[Index(hash_count)] = combination
-    one = int64(1) if all_mine else mine_of(table, mix_key(key), mine)
-    if ask:
+    one = int64(1) if all_mine else is_owned(table, mix_key(key), owned)
+    if use_prefetch:
         prefetch(areas.table_hash, 2 * at * one)
     return direct_count, hash_count + one
 
 
 @leaf
-def add_direct(table: int, found: int, count: int, areas: Areas, key: I8, probes: Probes, ask: bool) -> int:
+def add_direct(
+    table: int, found: int, count: int, areas: Areas, key: I8, probes: Probes, use_prefetch: bool
+) -> int:
     """Add the first keys of `key` to the `count` pending direct probes, whatever shard they are of."""
     area = areas.table_area[Index(table)]
     for number in range(found):
         at = area + key[Index(number)]
         probes.direct_at[Index(count + number)] = at
-        if ask:
+        if use_prefetch:
             prefetch(areas.table_direct, at)
     return count + found
 
@@ -145,10 +147,10 @@ def collect_combinations(
     table_mode: tuple[int, int],
     counts: tuple[int, int],
     done: int,
-    keyed: KeyTables,
+    key_tables: KeyTables,
     probing: ProbeState,
-    mine: U1,
-    how: ProbeOptions,
+    owned: U1,
+    options: ProbeOptions,
 ) -> tuple[tuple[int, int], int, bool]:
     """Add the probes of a table of whose parts an event has several digits; as `collect_probes`.
 
@@ -166,21 +168,21 @@ def collect_combinations(
     """
     table, mode = table_mode
     direct_count, hash_count = counts
-    parts, areas, attribute_point = keyed.parts, keyed.areas, keyed.attribute_point
+    parts, areas, attribute_point = key_tables.parts, key_tables.areas, key_tables.attribute_point
     digits, probes, scratch_key = probing.digits, probing.probes, probing.key
-    room = PENDING_MAX - direct_count - hash_count
+    capacity = PENDING_MAX - direct_count - hash_count
     total = combination_count(table, parts, digits)
-    if total > room and (total <= PENDING_MAX or room == 0):
+    if total > capacity and (total <= PENDING_MAX or capacity == 0):
         return (direct_count, hash_count), done, False
     first = int64(0)
     found = total
     if total <= PENDING_MAX:
         expand_keys(table, parts, digits, scratch_key)
     else:
-        span = total, done, room
+        span = total, done, capacity
         found, first, done = list_keys(table, span, parts, areas, attribute_point, digits, scratch_key)
-    if how.all_mine and (mode & TABLE_DIRECT) != 0:
-        direct_count = add_direct(table, found, direct_count, areas, scratch_key, probes, how.prefetch)
+    if options.all_mine and (mode & TABLE_DIRECT) != 0:
+        direct_count = add_direct(table, found, direct_count, areas, scratch_key, probes, options.prefetch)
         found = int64(0)
     for at in range(found):
         combination = first + at if first >= 0 else first
@@ -188,16 +190,21 @@ def collect_combinations(
             (table, mode, scratch_key[Index(at)], combination),
             (direct_count, hash_count),
             areas,
-            mine,
+            owned,
             probes,
-            how,
+            options,
         )
     return (direct_count, hash_count), done, True
 
 
 @leaf
 def collect_probes(
-    event: int, entries: EventEntries, keyed: KeyTables, probing: ProbeState, mine: U1, how: ProbeOptions
+    event: int,
+    entries: EventEntries,
+    key_tables: KeyTables,
+    probing: ProbeState,
+    owned: U1,
+    options: ProbeOptions,
 ) -> tuple[tuple[int, int], bool]:
     """Add probes of an event from `cursor` on until there are no more or no more room.
 
@@ -218,7 +225,7 @@ def collect_probes(
     tuple of ((int, int), bool)
         Pending direct and hash probes, and whether all have been added.
     """
-    parts, areas, attribute_table, table_attribute, _ = keyed
+    parts, areas, attribute_table, table_attribute, _ = key_tables
     digits, probes, _, cursor, is_done = probing
     entry_start, entry_attribute, _ = entries
     start = int64(cursor[CURSOR_TABLE])
@@ -251,22 +258,22 @@ def collect_probes(
                 is_known = True
             part = Index(parts.table_part[Index(table + 1)] - 1)
             digit = digits.digit_of[Index(parts.part_code[part])]
-            room = PENDING_MAX - direct_count - hash_count
-            if (state | digit) >= 0 and room > 0:
+            capacity = PENDING_MAX - direct_count - hash_count
+            if (state | digit) >= 0 and capacity > 0:
                 key = prefix + digit * parts.part_multiplier[part] - parts.table_offset[Index(table)]
                 direct_count, hash_count = add_probe(
-                    (table, mode, key, int64(0)), (direct_count, hash_count), areas, mine, probes, how
+                    (table, mode, key, int64(0)), (direct_count, hash_count), areas, owned, probes, options
                 )
                 table += 1
                 continue
             if state == NO_DIGIT or digit == NO_DIGIT:
                 table += 1
                 continue
-            counts, done, has_room = collect_combinations(
-                (table, mode), (direct_count, hash_count), done, keyed, probing, mine, how
+            counts, done, has_capacity = collect_combinations(
+                (table, mode), (direct_count, hash_count), done, key_tables, probing, owned, options
             )
             direct_count, hash_count = counts
-            if not has_room:
+            if not has_capacity:
                 cursor[CURSOR_ENTRY] = number
                 cursor[CURSOR_TABLE] = table
                 cursor[CURSOR_COMBINATION] = done
@@ -279,21 +286,31 @@ def collect_probes(
 
 @leaf
 def add_blob(
-    position: int, probe: int, count: int, blob_words: I4, places: Places, ask: PrefetchLines
+    position: int,
+    probe: int,
+    count: int,
+    blob_words: I4,
+    clusters: PendingClusters,
+    use_prefetch: PrefetchLines,
 ) -> int:
-    """Add a place of the blob to the pending ones; `ask`: for its first line, and for the second one."""
-    places.blob_at[Index(count)] = position
-    places.blob_probe[Index(count)] = probe
-    if ask.first:
+    """Add a place of the blob to the pending ones; `use_prefetch`: for its first line, and for the second one."""
+    clusters.blob_at[Index(count)] = position
+    clusters.blob_probe[Index(count)] = probe
+    if use_prefetch.first:
         prefetch(blob_words, position)
-        if ask.second:
+        if use_prefetch.second:
             prefetch(blob_words, position + LINE_WORDS)
     return count + 1
 
 
 @leaf
 def resolve_probes(
-    counts: tuple[int, int], areas: Areas, blob_words: I4, probes: Probes, places: Places, ask: PrefetchLines
+    counts: tuple[int, int],
+    areas: Areas,
+    blob_words: I4,
+    probes: Probes,
+    clusters: PendingClusters,
+    use_prefetch: PrefetchLines,
 ) -> int:
     """Read the places of pending probes, (direct, hash) of them; return how many lead into the blob."""
     direct_count, hash_count = counts
@@ -301,14 +318,14 @@ def resolve_probes(
     for probe in range(direct_count):
         position = int64(areas.table_direct[Index(probes.direct_at[Index(probe)])])
         if position >= 0:
-            count = add_blob(position, int64(-1), count, blob_words, places, ask)
+            count = add_blob(position, int64(-1), count, blob_words, clusters, use_prefetch)
     for probe in range(hash_count):
         key = probes.hash_key[Index(probe)]
         at = 2 * probes.hash_at[Index(probe)]
         position = areas.table_hash[Index(at + 1)]
         while position >= 0:
             if areas.table_hash[Index(at)] == key:
-                count = add_blob(position, int64(probe), count, blob_words, places, ask)
+                count = add_blob(position, int64(probe), count, blob_words, clusters, use_prefetch)
                 break
             at += 2
             position = areas.table_hash[Index(at + 1)]
@@ -355,19 +372,19 @@ def slot_of_step(step: int, event: int, points: Points, slot_count: int, events:
 def collect_slots(
     event: int,
     count: int,
-    slotted: SlotTables,
+    slot_tables: SlotTables,
     events: EventTables,
     cursor: I8,
-    places: Places,
-    mine: U1,
-    how: tuple[PrefetchLines, bool],
+    clusters: PendingClusters,
+    owned: U1,
+    options: tuple[PrefetchLines, bool],
 ) -> tuple[int, bool]:
     """Add clusters of slots from `cursor` on to `count` pending places.
 
-    `slotted` are Slots, Points and the blob. Return (count, all added).
+    `slot_tables` are Slots, Points and the blob. Return (count, all added).
     """
-    slots, points, blob_words = slotted
-    ask, all_mine = how
+    slots, points, blob_words = slot_tables
+    use_prefetch, all_mine = options
     slot_count = slots.access_start.shape[0] - 1
     steps = step_count(event, slots, points.attribute_point.shape[0] - 1, events)
     for step in range(cursor[CURSOR_STEP], steps):
@@ -377,13 +394,15 @@ def collect_slots(
         for cluster in range(
             max(cursor[CURSOR_CLUSTER], int64(slots.access_start[slot])), slots.access_start[slot + 1]
         ):
-            if not all_mine and mine[slots.cluster_partition[cluster]] == 0:
+            if not all_mine and owned[slots.cluster_partition[cluster]] == 0:
                 continue
             if count == PENDING_MAX:
                 cursor[CURSOR_STEP] = step
                 cursor[CURSOR_CLUSTER] = cluster
                 return count, False
-            count = add_blob(slots.cluster_start[cluster], int64(-1), count, blob_words, places, ask)
+            count = add_blob(
+                slots.cluster_start[cluster], int64(-1), count, blob_words, clusters, use_prefetch
+            )
         cursor[CURSOR_CLUSTER] = 0
     cursor[CURSOR_STEP] = steps
     return count, True

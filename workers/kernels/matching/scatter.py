@@ -18,7 +18,7 @@ from pubsub_cluster.workers.kernels.tables import (
     SEVERAL,
     SEVERAL_DIGITS,
     Digits,
-    Facts,
+    EventFacts,
     FlagLists,
     Index,
     Points,
@@ -63,39 +63,39 @@ def set_options(code: int, first: int, stop: int, digits: Digits) -> None:
 
 @routine
 def list_points(
-    attribute: int, span: tuple[int, int], room: int, points: Points, entry_label: I4, digits: Digits
+    attribute: int, span: tuple[int, int], offset: int, points: Points, entry_label: I4, digits: Digits
 ) -> int:
     """List the points of the labels of the entries of `span`; return the next free option."""
     first, stop = span
     digits.digit_of[2 * attribute] = NO_DIGIT
-    at = int64(room)
+    at = int64(offset)
     for entry in range(first, stop):
         point = point_of(attribute, entry_label[entry], points)
         if point >= 0:
             digits.option_digit[at] = point
             at += 1
-    set_options(2 * attribute, int64(room), at, digits)
+    set_options(2 * attribute, int64(offset), at, digits)
     return at
 
 
 @leaf
 def list_cells(
-    attribute: int, span: tuple[int, int], room: int, slices: Slices, entry_label: I4, digits: Digits
+    attribute: int, span: tuple[int, int], offset: int, slices: Slices, entry_label: I4, digits: Digits
 ) -> int:
     """List the distinct cells of the labels of the entries of `span`; return the next free option."""
     first, stop = span
     cell_count = int64(slices.slice_start[attribute + 1] - slices.slice_start[attribute] - 1)
-    at = int64(room)
+    at = int64(offset)
     for entry in range(first, stop):
         above = slice_of(attribute, entry_label[entry], slices)
         for cell in range(max(above - 1, 0), min(above + 1, cell_count)):
             known = False
-            for option in range(room, at):
+            for option in range(offset, at):
                 known |= digits.option_digit[option] == cell
             if not known:
                 digits.option_digit[at] = cell
                 at += 1
-    set_options(2 * attribute + 1, int64(room), at, digits)
+    set_options(2 * attribute + 1, int64(offset), at, digits)
     return at
 
 
@@ -107,7 +107,7 @@ def list_options(
     entry_start, entry_attribute, entry_label = entries
     entry = entry_start[event]
     stop = entry_start[event + 1]
-    room = int64(0)
+    offset = int64(0)
     while entry < stop:
         first = entry
         attribute = int64(entry_attribute[Index(entry)])
@@ -116,14 +116,19 @@ def list_options(
             entry += 1
         span = first, entry
         if entry - first > 1:
-            room = list_points(attribute, span, room, points, entry_label, digits)
+            offset = list_points(attribute, span, offset, points, entry_label, digits)
         if has_cells and slices.slice_start[attribute + 1] > slices.slice_start[attribute]:
-            room = list_cells(attribute, span, room, slices, entry_label, digits)
+            offset = list_cells(attribute, span, offset, slices, entry_label, digits)
 
 
 @leaf
 def write_digits(
-    event: int, points: Points, slices: Slices, entries: EventEntries, raised: tuple[I4, int], digits: Digits
+    event: int,
+    points: Points,
+    slices: Slices,
+    entries: EventEntries,
+    event_points: tuple[I4, int],
+    digits: Digits,
 ) -> tuple[int, bool]:
     """Write the digits of an event into scratch and list its points, for `raise_flags`.
 
@@ -143,7 +148,7 @@ def write_digits(
         How many points there are, and whether no attribute has several values.
     """
     entry_start, entry_attribute, entry_label = entries
-    raised_point, room = raised
+    point_list, offset = event_points
     previous = int32(-1)
     has_cells = slices.slice_label.shape[0] != 0
     is_single = True
@@ -151,7 +156,7 @@ def write_digits(
     for entry in range(entry_start[event], entry_start[event + 1]):
         attribute = entry_attribute[Index(entry)]
         point = point_of(attribute, entry_label[Index(entry)], points)
-        raised_point[Index(room + count)] = point
+        point_list[Index(offset + count)] = point
         count += 1 if point >= 0 else 0
         digits.digit_of[Index(2 * attribute)] = point
         is_single &= attribute != previous
@@ -176,7 +181,7 @@ def clear_digits(event: int, entries: EventEntries, part_codes: I4, digit_of: I4
 
 
 @leaf
-def write_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, facts: Facts) -> None:
+def write_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, facts: EventFacts) -> None:
     """Write the labels of the entries of `span` into scratch."""
     first, stop = span
     previous = int32(-1)
@@ -201,11 +206,11 @@ def clear_labels(span: tuple[int, int], entry_attribute: I4, label_of: I4) -> No
 
 
 @leaf
-def flag_points(raised: tuple[I4, int, int], pair: int, flag_pair: U2) -> None:
-    """Write `pair` to the flags of listed points: `raised` is (points, first item, how many)."""
-    raised_point, room, count = raised
-    for at in range(room, room + count):
-        flag_pair[Index(raised_point[Index(at)])] = pair
+def flag_points(event_points: tuple[I4, int, int], pair: int, flag_pair: U2) -> None:
+    """Write `pair` to the flags of listed points: `event_points` is (points, first item, how many)."""
+    point_list, offset, count = event_points
+    for at in range(offset, offset + count):
+        flag_pair[Index(point_list[Index(at)])] = pair
 
 
 @leaf

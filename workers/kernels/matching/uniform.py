@@ -22,9 +22,9 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.matching.arguments import UniformColumn
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int64, uint32
-from pubsub_cluster.workers.kernels.tables import SEVERAL, Blobs, Facts, Index, Kept
+from pubsub_cluster.workers.kernels.tables import SEVERAL, Blobs, EventFacts, Index, Survivors
 
-LINES_ASKED, LINES_MORE = 32, 512
+WORDS_PREFETCHED, PREFETCH_WORDS_MAX = 32, 512
 """Words of a section that were asked for before; and at most now."""
 
 
@@ -101,7 +101,7 @@ def uniform_parts(at: int, entry_count: int, blob: I4) -> UniformColumn:
 
 
 @leaf
-def reach_of(parts: UniformColumn, entry_count: int, blobs: Blobs, facts: Facts) -> int:
+def reach_of(parts: UniformColumn, entry_count: int, blobs: Blobs, facts: EventFacts) -> int:
     """Return how many of the first entries may pass a column, which may be sorted; all others fail it."""
     code, _, data, _ = parts
     label = int64(facts.label_of[Index(code >> COLUMN_SHIFT)])
@@ -117,7 +117,7 @@ def reach_of(parts: UniformColumn, entry_count: int, blobs: Blobs, facts: Facts)
 
 @leaf
 def mark_uniform(
-    parts: UniformColumn, counts: tuple[int, int], blobs: Blobs, facts: Facts, entry_label: I4, mark: U1
+    parts: UniformColumn, counts: tuple[int, int], blobs: Blobs, facts: EventFacts, entry_label: I4, mark: U1
 ) -> None:
     """Clear the marks of the entries that a uniform column fails.
 
@@ -157,7 +157,7 @@ def mark_uniform(
 
 @leaf
 def uniform_hold(
-    at: int, shape: tuple[int, int], blobs: Blobs, facts: Facts, entry_label: I4, kept: Kept
+    at: int, shape: tuple[int, int], blobs: Blobs, facts: EventFacts, entry_label: I4, kept: Survivors
 ) -> tuple[int, int]:
     """List the entries that pass the uniform columns at word `at` of the blob in `survivor`.
 
@@ -173,7 +173,9 @@ def uniform_hold(
     """
     columns, entry_count = shape
     survivor, mark, mark_word = kept
-    for line in range(at + LINES_ASKED, at + min((columns * entry_count) >> 2, LINES_MORE), LINE_WORDS):
+    for line in range(
+        at + WORDS_PREFETCHED, at + min((columns * entry_count) >> 2, PREFETCH_WORDS_MAX), LINE_WORDS
+    ):
         prefetch(blobs.word, line)
     parts = uniform_parts(at, entry_count, blobs.word)
     reach = reach_of(parts, entry_count, blobs, facts)

@@ -40,7 +40,7 @@ _ONE, _TWO, _THREE, _FOUR = Index(1), Index(2), Index(3), Index(4)
 _FIVE, _SIX = Index(5), Index(6)
 _BYTE_BITS = uint64(8)
 
-# A word of `Machines.exits`: the byte that leads to the next state with HAS_NEXT, and above them the mask.
+# A word of `Automata.exits`: the byte that leads to the next state with HAS_NEXT, and above them the mask.
 HAS_NEXT, NEXT_MASK = 0x100, 0x1FF
 _MASK_SHIFT, _MASK_BITS = 9, uint64(23)
 
@@ -54,7 +54,7 @@ class Folding(NamedTuple):
     folded: I4  # code points, page by page
 
 
-class Machines(NamedTuple):
+class Automata(NamedTuple):
     """M machines with S states and P needles."""
 
     edge: U8  # (state << 8 | byte) << 28 | target, or all ones
@@ -103,9 +103,9 @@ def next_state(edge: U8, exits: U4, table: tuple[int, int, Word], state: int, by
 
 
 @leaf
-def table_of(machine: int, edge_first: I8, edge_shift: U8) -> tuple[int, int, Word]:
+def table_of(automaton: int, edge_first: I8, edge_shift: U8) -> tuple[int, int, Word]:
     """Return (first place, last place, shift) of the edges of a machine."""
-    return edge_first[machine], edge_first[machine + 1] - 1, edge_shift[machine]
+    return edge_first[automaton], edge_first[automaton + 1] - 1, edge_shift[automaton]
 
 
 @kernel
@@ -116,7 +116,7 @@ def grow_tries(
 
     ========  ===============================================================================  ======
     needles   (data uint8[], offset int64[P+1], machine int32[P]), distinct within a machine   in
-    edges     (edge, edge_first, edge_shift, exits) of Machines: empty tables with more        in/out
+    edges     (edge, edge_first, edge_shift, exits) of Automata: empty tables with more        in/out
               places than their machines have needles, and zeros
     trie      (parent int32[S], byte uint8[S], depth int32[S], end int32[S], root int32[S])    out
     ========  ===============================================================================  ======
@@ -128,14 +128,14 @@ def grow_tries(
     int
         The number of states.
     """
-    data, offset, machine = needles
+    data, offset, automaton = needles
     edge, edge_first, edge_shift, exits = edges
     parent, byte_of, depth, end, root = trie
     count = int64(edge_shift.shape[0])
     for at in range(count):
         parent[at], byte_of[at], depth[at], end[at], root[at] = -1, 0, 0, NO_NEEDLE, at
-    for needle in range(machine.shape[0]):
-        first = int64(machine[needle])
+    for needle in range(automaton.shape[0]):
+        first = int64(automaton[needle])
         state = first
         table = table_of(first, edge_first, edge_shift)
         for at in range(offset[needle], offset[needle + 1]):
@@ -279,8 +279,8 @@ def skip_ahead(data: U1, at: int, stop: int, base: int, begins: U1, class_of: U1
 @leaf
 def search_text(
     text: tuple[U1, int, int],
-    machine: int,
-    machines: Machines,
+    automaton: int,
+    automata: Automata,
     folding: Folding,
     stamps: tuple[I8, int],
     out: tuple[I4, int],
@@ -290,7 +290,7 @@ def search_text(
     =========  ==============================================================================  ======
     text       (data uint8[], start, stop), valid UTF-8                                        in
     machine    int                                                                             in
-    machines   Machines                                                                        in
+    machines   Automata                                                                        in
     folding    Folding                                                                         in
     stamps     (told int64[P], stamp): a needle with this stamp has been told                  in/out
     out        with room for all outputs of the machine                                        out
@@ -302,12 +302,12 @@ def search_text(
         The new count.
     """
     data, start, stop = text
-    told, stamp = stamps
+    needle_stamp, stamp = stamps
     found, count = out
-    edge, exits, failure = machines.edge, machines.exits, machines.failure
-    table = table_of(int64(machine), machines.edge_first, machines.edge_shift)
-    root, is_folding = int64(machine), machines.folds[machine] != 0
-    state, at = int64(machine), int64(start)
+    edge, exits, failure = automata.edge, automata.exits, automata.failure
+    table = table_of(int64(automaton), automata.edge_first, automata.edge_shift)
+    root, is_folding = int64(automaton), automata.folds[automaton] != 0
+    state, at = int64(automaton), int64(start)
     chunk, size, is_last = int64(START_BYTE), int64(1), False
     while True:
         for _ in range(size):
@@ -320,16 +320,16 @@ def search_text(
                 state = int64(failure[Index(2 * state)])
             state = root if target == NO_STATE else target
             needle = failure[Index(2 * state + 1)]
-            while needle != NO_NEEDLE and told[needle] != stamp:
-                told[needle] = stamp
-                for item in range(machines.output_start[needle], machines.output_start[needle + 1]):
-                    found[count] = machines.output[item]
+            while needle != NO_NEEDLE and needle_stamp[needle] != stamp:
+                needle_stamp[needle] = stamp
+                for item in range(automata.output_start[needle], automata.output_start[needle + 1]):
+                    found[count] = automata.output[item]
                     count += 1
-                needle = machines.shorter[needle]
+                needle = automata.shorter[needle]
         if is_last:
             break
         if state == root:
-            at = skip_ahead(data, at, stop, machines.begins_at[machine], machines.begins, folding.class_of)
+            at = skip_ahead(data, at, stop, automata.begins_at[automaton], automata.begins, folding.class_of)
         size = int64(1)
         if at >= stop:
             chunk, is_last = int64(STOP_BYTE), True

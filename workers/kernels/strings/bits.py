@@ -14,12 +14,12 @@ from typing import NamedTuple
 from pubsub_cluster.language.arrays import I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
-from pubsub_cluster.workers.kernels.strings.automaton import Folding, Machines, search_text
+from pubsub_cluster.workers.kernels.strings.automaton import Automata, Folding, search_text
 from pubsub_cluster.workers.kernels.strings.like import FAILS, HOLDS, NO_PATTERN, confirm_like
 from pubsub_cluster.workers.kernels.text import MIX_A, hash_of, same_tails, word_of
 
 TEXT_COUNT, HEAP_USED, STAMP = 0, 1, 2
-NO_GROUP, NO_MACHINE = -1, -1
+NO_GROUP, NO_AUTOMATON = -1, -1
 
 
 class TextRows(NamedTuple):
@@ -35,7 +35,7 @@ class TextRows(NamedTuple):
 class Groups(NamedTuple):
     """The text predicates of G attributes; the last group may be that of any attribute."""
 
-    machine: I4  # [2G], folded and exact, or NO_MACHINE
+    automaton: I4  # [2G], folded and exact, or NO_AUTOMATON
     always_start: I4  # [G+1]
     always: I4  # outputs of every text
     is_slow: U1  # [G], whether some test is made on every text
@@ -83,7 +83,7 @@ def find_text(table: TextTable, text: tuple[U1, int, int], group: int, word: Wor
 
 
 @leaf
-def has_room(table: TextTable, size: int, bit_count: int) -> bool:
+def has_capacity(table: TextTable, size: int, bit_count: int) -> bool:
     """Say whether one more text fits."""
     count = table.state[TEXT_COUNT]
     return (
@@ -145,7 +145,7 @@ def keep_texts(table: TextTable, texts: tuple[U1, I8, I4], bits: tuple[I4, I8], 
         own_group = int64(group[at])
         place = find_text(table, text, own_group, word, seed)
         if table.slot[place] < 0:
-            if not has_room(table, offset[at + 1] - offset[at], bit_offset[at + 1] - bit_offset[at]):
+            if not has_capacity(table, offset[at + 1] - offset[at], bit_offset[at + 1] - bit_offset[at]):
                 return OVERFLOW
             keep_text(table, text, own_group, place, word, (bit, bit_offset[at], bit_offset[at + 1]))
     return OK
@@ -155,7 +155,7 @@ def keep_texts(table: TextTable, texts: tuple[U1, I8, I4], bits: tuple[I4, I8], 
 def find_bits(
     rows: TextRows,
     groups: Groups,
-    machines: Machines,
+    automata: Automata,
     folding: Folding,
     table: TextTable,
     scalars: tuple[int, int, int, int, int, Word],
@@ -168,7 +168,7 @@ def find_bits(
     rows       (event int32[k], group int32[k] or NO_GROUP, start int64[k], stop int64[k],      in
                data uint8[])
     groups     Groups                                                                           in
-    machines   `automaton.Machines`                                                             in
+    machines   `automaton.Automata`                                                             in
     folding    `automaton.Folding`                                                              in
     table      TextTable                                                                        in/out
     scalars    (first row, its turn, bits written, slow rows written, group of any attribute    in
@@ -190,7 +190,7 @@ def find_bits(
     event, row_group, start, stop, data = rows
     first, turn, count, slow_count, any_group, seed = scalars
     out_event, out_bit = out
-    told, slow_row, slow_group, span = slow
+    needle_stamp, slow_row, slow_group, span = slow
     count, slow_count = int64(count), int64(slow_count)
     turn = int64(turn)
     for row in range(first, event.shape[0]):
@@ -215,18 +215,18 @@ def find_bits(
                         out_bit[count] = table.bit[at]
                         count += 1
                     continue
-                if not has_room(table, size, groups.output_max[group]):
+                if not has_capacity(table, size, groups.output_max[group]):
                     return OVERFLOW, row, turn - 1, count, slow_count
             before = count
             for at in range(groups.always_start[group], groups.always_start[group + 1]):
                 out_bit[count] = groups.always[at]
                 count += 1
             for kind in range(2):
-                machine = groups.machine[2 * group + kind]
-                if machine != NO_MACHINE:
+                automaton = groups.automaton[2 * group + kind]
+                if automaton != NO_AUTOMATON:
                     table.state[STAMP] += 1
-                    stamps = told, table.state[STAMP]
-                    count = search_text(text, machine, machines, folding, stamps, (out_bit, count))
+                    stamps = needle_stamp, table.state[STAMP]
+                    count = search_text(text, automaton, automata, folding, stamps, (out_bit, count))
             is_slow = groups.is_slow[group] != 0
             is_kept = size <= groups.kept_max[group]
             last, count = count, before
