@@ -19,13 +19,7 @@ class Catalogue:
 
 
 class Catalogues:
-    """Catalogues by generation.
-
-    Parameters
-    ----------
-    name : str
-        Segment of the empty generation's.
-    """
+    """Maps generations to catalogues. `name` is the catalogue segment of the empty generation."""
 
     def __init__(self, name: str) -> None:
         self._of = {EMPTY_GENERATION: self._map(name)}
@@ -43,7 +37,7 @@ class Catalogues:
         return self._of[generation].reader
 
     def drop(self, generation: int) -> None:
-        """A generation is gone, and its catalogue with the last one over it; an unknown one is no error."""
+        """Forget a generation, if known. Its catalogue is unmapped once no generation uses it."""
         self._of.pop(generation, None)
 
     def of(self, generation: int) -> Catalogue:
@@ -51,7 +45,7 @@ class Catalogues:
         return self._of[generation]
 
     def unshared(self, generation: int) -> Catalogue | None:
-        """Return the catalogue of a generation unless it is unknown, or another one is over the same."""
+        """Return a generation's catalogue, or None if it is unknown or another generation also uses it."""
         mine = self._of.get(generation)
         is_shared = any(other is mine for number, other in self._of.items() if number != generation)
         return None if is_shared else mine

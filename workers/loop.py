@@ -1,4 +1,4 @@
-"""The worker's loop: messages from the socket, actions from the machine, matches into result slots."""
+"""The worker's event loop: receives messages, runs `WorkerMachine`'s actions and writes result slots."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ log = logging.getLogger("pubsub_cluster.worker")
 
 
 class Answer:
-    """Matches of one task, cut into pages, until the last page is written."""
+    """A task's paginated matches, kept until the last page is written."""
 
     def __init__(self, result: MatchResult, pages: list[PageSpan], first_page: dict[str, Any]) -> None:
         self.result = result
@@ -70,7 +70,7 @@ class WorkerLoop:
     worker_idx : int
     pinned_cpu : int or None
     is_gentle : bool
-        Kernels are loaded behind whatever else wants the processor.
+        Load the kernels at low CPU priority.
     """
 
     def __init__(
@@ -96,13 +96,13 @@ class WorkerLoop:
         self._has_freed = False
 
     def run(self) -> int:
-        """Serve until told to stop."""
+        """Serve until shutdown."""
         keep_memory()
         self._send(wire.Hello(self._worker_idx, os.getpid()))
         while self._running:
             try:
                 body = self._socket.recv(zmq.NOBLOCK if self._swap.is_pending else 0)
-            except zmq.Again:  # nothing for so long, or for now
+            except zmq.Again:  # no message is waiting
                 self._heartbeat()
                 self._unmap(self._swap.idle(self._forget_pages))
             else:
@@ -114,7 +114,7 @@ class WorkerLoop:
         return 0
 
     def _heartbeat(self) -> None:
-        """Say that nothing is wrong, but no more often than is needed: between the slices of a swap, too."""
+        """Send a heartbeat, throttled during a swap, and release freed memory when idle."""
         now_s = time.monotonic()
         if not self._swap.is_pending or now_s >= self._heartbeat_at_s:
             self._heartbeat_at_s = now_s + HEARTBEAT_S
@@ -156,7 +156,7 @@ class WorkerLoop:
             shard = self._setup.shard_idx, self._setup.shard_count
             attached = wire.LayoutAttached(message.generation, lookups)
             self._swap.add(attached, self._engine, shard, message.catalogue_segment)
-        except Exception as error:  # what this worker holds goes on answering
+        except Exception as error:  # keep serving the generations already attached
             log.exception("generation %d cannot be mapped", message.generation)
             self._engine.drop_layout(message.generation)
             self._catalogues.drop(message.generation)
@@ -185,7 +185,7 @@ class WorkerLoop:
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
         self._catalogues = Catalogues(setup.catalogue_segment)
         gently(self._warm_up) if self._is_low_priority else self._warm_up()
-        gc.freeze()  # a compiler's modules stay: looking through them would hold a batch up for 0.1 s
+        gc.freeze()  # scanning Numba's long-lived objects would stall a batch for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()
         self._send(wire.Ready((now_us() - started_us) // 1_000, self._pinned_cpu))
@@ -197,7 +197,7 @@ class WorkerLoop:
         catalogue.visibility.warm_up()
 
     def _match(self, task: wire.Task) -> None:
-        self._counters.begin(task.task_id)  # whoever dies of a task is known to have been at it
+        self._counters.begin(task.task_id)  # lets the coordinator attribute a crash to this task
         self._answer(task)
         self._counters.begin(0)
 
@@ -226,7 +226,7 @@ class WorkerLoop:
             if matched_us >= self._observe_at_us and task.generation:
                 self._observe_at_us = matched_us + OBSERVE_INTERVAL_US
                 self._observe(batch, task.generation)
-        except Exception as error:  # any failure is this batch's answer, never the worker's end
+        except Exception as error:  # fail the batch, not the worker
             if not isinstance(error, PubSubError):
                 log.exception("task %d failed", task.task_id)
             self._machine.failed(task.task_id)
@@ -240,7 +240,7 @@ class WorkerLoop:
         }
         pages = cut_pages(result.event_offsets, self._slots.page_rows_max, self._slots.page_events_max)
         self._answers[task.task_id] = Answer(result, pages, first_page)
-        event_count = batch.event_count  # the chunk is another batch's as soon as this one is answered
+        event_count = batch.event_count  # read it now: the chunk is reused after the reply
         for action in self._machine.matched(task.task_id, len(pages)):
             self._do(action)
         self._counters.add("tasks", 1)
@@ -249,14 +249,14 @@ class WorkerLoop:
             self._count_busy(matched_us)
 
     def _count_busy(self, at_us: int) -> None:
-        """Bring the processor time up to date; asking for it takes microseconds, so not after every task."""
+        """Update the CPU time counter. Reading the clock takes microseconds, so callers throttle this."""
         self._count_at_us = at_us + COUNT_INTERVAL_US
         busy_ns = time.process_time_ns()
         self._counters.add("busy_us", (busy_ns - self._counted_ns) // 1_000)
         self._counted_ns = busy_ns
 
     def _observe(self, batch: EventBatch, generation: int) -> None:
-        """Tell what a few events of a batch took; before its answer, which gives its chunk to another."""
+        """Report the work for a few events. This must precede the reply, which releases the batch's chunk."""
         seen = self._engine.observe(batch, generation, OBSERVED_EVENTS)
         self._send(wire.Observed(generation, seen.event_count, seen.work.reshape(-1).tolist()))
 

@@ -1,8 +1,7 @@
-"""Messages between the coordinator and a worker: small, typed, MessagePack on the socket.
+"""MessagePack messages between the coordinator and a worker. Each docstring starts with the sender.
 
-Bulk data never travels here: a task names a chunk of the batch slab, a page names a result slot.
-Each message is complete in itself, so a restarted worker needs no history. The segment that a message
-names is complete before the message is sent (docs/internals/architecture.md, memory contract).
+Bulk data stays in shared memory: a task names a slab chunk and a result slot. Messages are self-contained, so
+a restarted worker needs no history. A segment is fully written before a message refers to it.
 """
 
 from __future__ import annotations
@@ -13,19 +12,20 @@ import msgspec
 
 Counts: TypeAlias = tuple[int, ...]
 AttributeLookup: TypeAlias = tuple[str, str, int, str, int]
-"""An attribute's name; how its numbers are looked up (``search``, ``direct``, ``hash``), how many constants;
-the same for its texts."""
+"""(attribute, number method, number constants, string method, string constants). A method is ``search``,
+``direct`` or ``hash``.
+"""
 
 
 class Hello(msgspec.Struct, tag="hello", frozen=True):
-    """Worker: I am up and want my setup."""
+    """Worker: started, and waiting for `Setup`."""
 
     worker_idx: int
     pid: int
 
 
 class Setup(msgspec.Struct, tag="setup", frozen=True):
-    """Coordinator: the segments to map and the place in the cluster.
+    """Coordinator: the segments to map and the worker's shard.
 
     An `engine` other than ``layout`` is a matcher's name (`algorithms.engine_plugin`).
     """
@@ -56,19 +56,19 @@ class AttachLayout(msgspec.Struct, tag="attach", frozen=True):
 
 
 class DropLayout(msgspec.Struct, tag="drop", frozen=True):
-    """Coordinator: no batch will ask for this generation again; a catalogue goes with its last one."""
+    """Coordinator: this generation is retired. Unmap its catalogue too if no other uses it."""
 
     generation: int
 
 
 class SchemaExtended(msgspec.Struct, tag="schema", frozen=True):
-    """Coordinator: the schema, extended; batches after this message are read by it."""
+    """Coordinator: use this extended schema for later batches."""
 
     schema: dict[str, Any]
 
 
 class Task(msgspec.Struct, tag="task", frozen=True):
-    """Coordinator: match the batch in `chunk_idx` as of this moment; answer into `slot_idx`."""
+    """Coordinator: match the batch in `chunk_idx` at this version and time, and write to `slot_idx`."""
 
     task_id: int
     generation: int
@@ -86,38 +86,38 @@ class Continue(msgspec.Struct, tag="continue", frozen=True):
 
 
 class Forget(msgspec.Struct, tag="forget", frozen=True):
-    """Coordinator: the rest of this task's answer is not wanted."""
+    """Coordinator: discard the remaining pages of this task."""
 
     task_id: int
 
 
 class Shutdown(msgspec.Struct, tag="shutdown", frozen=True):
-    """Coordinator: finish and leave."""
+    """Coordinator: finish and exit."""
 
 
 class LayoutAttached(msgspec.Struct, tag="attached", frozen=True):
-    """Worker: generation mapped and ready for tasks; how it looks the attributes' values up."""
+    """Worker: the generation is ready for tasks, with these lookup methods."""
 
     generation: int
     lookups: list[AttributeLookup] = []
 
 
 class LayoutRefused(msgspec.Struct, tag="refused", frozen=True):
-    """Worker: this generation cannot be mapped here; the error says why. The others stay as they are."""
+    """Worker: the generation could not be mapped. Other generations are unaffected."""
 
     generation: int
     error: dict[str, Any]
 
 
 class Ready(msgspec.Struct, tag="ready", frozen=True):
-    """Worker: kernels compiled, segments mapped; tasks welcome."""
+    """Worker: kernels are loaded and segments are mapped."""
 
     warm_up_ms: int
     pinned_cpu: int | None
 
 
 class Page(msgspec.Struct, tag="page", frozen=True):
-    """Worker: a page of the task's matches stands in its result slot.
+    """Worker: a page of the task's matches is in its result slot.
 
     `refused` (first page only) maps event indices to error dictionaries; `more` asks for `Continue`.
     """
@@ -131,7 +131,7 @@ class Page(msgspec.Struct, tag="page", frozen=True):
 
 
 class Observed(msgspec.Struct, tag="observed", frozen=True):
-    """Worker: what matching a few events took.
+    """Worker: the work counted for a sample of events.
 
     `work` has probes, clusters met and candidates of each table, then those of the slots.
     """
@@ -142,7 +142,7 @@ class Observed(msgspec.Struct, tag="observed", frozen=True):
 
 
 class TaskFailed(msgspec.Struct, tag="failed", frozen=True):
-    """Worker: the whole batch cannot be answered; the error says why."""
+    """Worker: the whole batch failed."""
 
     task_id: int
     error: dict[str, Any]

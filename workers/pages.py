@@ -1,4 +1,4 @@
-"""An answer in pages: what of it goes into one result slot at a time."""
+"""Splits a batch's matches into pages that fit a result slot."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def cut_pages(offsets: npt.NDArray[np.int64], rows_max: int, events_max: int) ->
         At least one; together they cover every event and row once, in order.
     """
     event_count = len(offsets) - 1
-    if event_count <= events_max and offsets[-1] <= rows_max:  # as most answers
+    if event_count <= events_max and offsets[-1] <= rows_max:  # the usual case
         return [PageSpan(0, (offsets[1:] - offsets[:-1]).astype(np.int32), 0, int(offsets[-1]))]
     pages: list[PageSpan] = []
     event, row = 0, 0

@@ -1,8 +1,7 @@
-"""The worker process: a socket, the mapped segments and the in-process engine around `WorkerMachine`.
+"""The worker's entry point: ``python -m pubsub_cluster.workers.process``.
 
-Started by module name: ``python -m pubsub_cluster.workers.process``. It finds its place on the machine before
-NumPy and numba are imported, says `Hello`, compiles its kernels, says `Ready`, and then lives from message to
-message. It holds no state that cannot be given to its successor.
+It sets CPU affinity and scheduling before importing NumPy and Numba, then runs `WorkerLoop`. All of a
+worker's state can be rebuilt after a restart.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ log = logging.getLogger("pubsub_cluster.worker")
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run a worker until it is told to stop or its coordinator dies."""
+    """Run a worker until shutdown or until the coordinator dies."""
     parser = argparse.ArgumentParser(prog="pubsub_cluster.workers.process")
     parser.add_argument("--endpoint", required=True)
     parser.add_argument("--worker", type=int, required=True)

@@ -15,21 +15,21 @@ from pubsub_cluster.workers import messages as wire
 
 @dataclass(frozen=True, slots=True)
 class Configure:
-    """Map the segments of the setup, compile the kernels, then say `Ready`."""
+    """Map the segments, load the kernels, then send `Ready`."""
 
     setup: wire.Setup
 
 
 @dataclass(frozen=True, slots=True)
 class SetSchema:
-    """Read later batches by this schema."""
+    """Use this schema for later batches."""
 
     schema: dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class MapLayout:
-    """Map a generation, then say `LayoutAttached`."""
+    """Map a generation, then send `LayoutAttached`."""
 
     message: wire.AttachLayout
 
@@ -50,7 +50,7 @@ class Match:
 
 @dataclass(frozen=True, slots=True)
 class WritePage:
-    """Write page `page_idx` of the task's answer into its slot, then say so; `more` pages follow."""
+    """Write page `page_idx` to the task's slot and send `Page`. `more` is true unless it is the last."""
 
     task_id: int
     slot_idx: int
@@ -67,7 +67,7 @@ class Forget:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Leave."""
+    """Exit the loop."""
 
 
 Action: TypeAlias = Configure | SetSchema | MapLayout | UnmapLayout | Match | WritePage | Forget | Stop
@@ -81,14 +81,14 @@ class _Answer:
 
 
 class WorkerMachine:
-    """Life of a worker between its messages."""
+    """Tracks a worker's setup and the pages that each task has left to write."""
 
     def __init__(self) -> None:
         self.configured = False
         self._answers: dict[int, _Answer] = {}
 
     def receive(self, message: wire.ToWorker) -> list[Action]:
-        """Take a message; return what is to be done, in order."""
+        """Return the actions for a message, in order."""
         if isinstance(message, wire.Setup):
             if self.configured:
                 raise AssertionError("a second setup for a running worker")

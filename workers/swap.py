@@ -1,8 +1,7 @@
-"""What is to be done for a swap of generations, in slices between batches, so that none of them waits long.
+"""Performs a generation swap in short slices between batches, to keep latency low.
 
-A new generation begins with a delta of everything that came while it was built. It is said to be attached
-when that delta is there, so that its first batch takes no longer than the others. The one before it is let go
-of when nothing else is to be done: right after a swap there are the batches that waited for it.
+A new generation is reported as attached only when its delta has caught up, so its first batch is not slow.
+The old one is unmapped when the worker is idle, because batches queue up right after a swap.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ SLICE_S = 0.000_3  # of unmapping
 
 
 class SwapWork:
-    """The generations that are mapped and not yet said to be attached."""
+    """Tracks the generations that are catching up or waiting to be unmapped."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[wire.LayoutAttached, MatchEngine, tuple[int, int], str]] = []
@@ -33,15 +32,7 @@ class SwapWork:
         return bool(self._waiting or self._unneeded)
 
     def note_batch(self, catalogue: str, counts: CatalogueCounts, version: int) -> None:
-        """Take note of what a batch is bound to: generations are made ready for batches like it.
-
-        Parameters
-        ----------
-        catalogue : str
-            Segment that the counts are of; those of another epoch say nothing of its rows.
-        counts : CatalogueCounts
-        version : int
-        """
+        """Record the newest catalogue state seen. Only generations of the same segment catch up to it."""
         newest = self._newest
         if newest is None or newest[0] != catalogue or counts.rows >= newest[1].rows:
             self._newest = catalogue, counts, version
@@ -49,41 +40,24 @@ class SwapWork:
     def add(
         self, attached: wire.LayoutAttached, engine: MatchEngine, shard: tuple[int, int], catalogue: str
     ) -> None:
-        """Make a mapped generation ready, then say so.
+        """Queue a mapped generation to catch up, after which `work` returns `attached`.
 
-        Parameters
-        ----------
-        attached : LayoutAttached
-            What is to be said.
-        engine : MatchEngine
-            That has it.
-        shard : tuple of (int, int)
-            Shard and shard count.
-        catalogue : str
-            Segment that the generation is of.
+        `shard` is (index, count), and `catalogue` is the generation's catalogue segment.
         """
         self._waiting.append((attached, engine, shard, catalogue))
 
     def retire(self, generation: int) -> list[int]:
-        """Take note of a generation that no batch needs any more; return the one to be unmapped instead.
+        """Queue a generation for unmapping; return the previously queued one, to be unmapped now.
 
-        A worker that is never idle holds one of them, and not all that have ever been.
+        A worker that is never idle thus holds at most one retired generation.
         """
         before, self._unneeded, self._forgetting = self._unneeded, [generation], None
         return before
 
     def idle(self, forget: Callable[[int], Iterator[None]]) -> list[int]:
-        """Forget some pages of the generation that no batch needs, now that nothing else is to be done.
+        """Release a slice of the retired generation's pages; return the generation once it can be unmapped.
 
-        Parameters
-        ----------
-        forget : callable
-            Takes the pages of a generation out of this process's tables, slice by slice.
-
-        Returns
-        -------
-        list of int
-            The generation, to be unmapped, when all its pages are forgotten.
+        `forget` removes a generation's pages from the page tables, yielding after each step.
         """
         if not self._unneeded:
             return []
@@ -96,7 +70,7 @@ class SwapWork:
         return before
 
     def work(self) -> list[wire.LayoutAttached]:
-        """Do one slice; return what is to be said after it."""
+        """Index one slice of delta rows; return the messages to send."""
         if not self._waiting:
             return []
         attached, engine, shard, catalogue = self._waiting[0]

@@ -1,8 +1,7 @@
-"""Measurement of the cost model's constants on this machine.
+"""Measures the cost model's constants on this machine.
 
-In a process of its own (`workers.calibration.process`): the tuner itself runs no kernels. Every step is timed
-as the shortest of some repetitions, so that a busy machine disturbs it little; all together take a fraction
-of a second once the kernels are compiled.
+It runs in a separate process, because the tuner loads no kernels. Each step is the best of several
+repetitions, to limit the effect of other load. With compiled kernels it takes less than a second.
 """
 
 from __future__ import annotations
@@ -34,18 +33,11 @@ CELL_PARTS, CELL_PLACES = 3, 1 << 16
 SECTION_WORDS, SECTION_COLUMNS, SECTION_LABELS = 1 << 23, 4, 250
 SECTIONS_MAX = 1 << 15
 FEW, SOME, HUNDRED, MANY = 4, 16, 128, 2_000
-"""Entries of sections: the smallest for mixed intervals; for uniform columns from so many on that each begins
-in memory of its own, which is what a column costs."""
+"""Section sizes: two for mixed intervals, and two large enough that each uniform column is a cache miss."""
 
 
 def measure_steps(scale: float = 1.0) -> dict[str, float]:
-    """Return the constants by their names in `tuner.model.constants.CostConstants`, nanoseconds.
-
-    Parameters
-    ----------
-    scale : float
-        Of the arrays, below 1 only for tests.
-    """
+    """Return the fields of `CostConstants` in nanoseconds. A `scale` below 1 shrinks the arrays."""
     random = np.random.default_rng(1)
     events = max(int(EVENTS * scale), 4)
     table_ns = _skip(random, events)
@@ -91,7 +83,7 @@ def _skip(random: np.random.Generator, events: int) -> float:
 
 
 def _probe(random: np.random.Generator, events: int, places: int) -> tuple[float, float]:
-    """Time keys of two and of six attributes; return what is left without attributes, and one's share."""
+    """Time keys of two and six attributes; return the fixed cost and the cost per attribute."""
     area = np.full(places, -1, np.int32)
     pending = np.zeros(TABLES, np.int64)
     digit = random.integers(0, 35, events * WAYS).astype(np.int32)

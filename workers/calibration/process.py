@@ -1,7 +1,6 @@
-"""The process that measures the cost model's constants; prints them as one JSON object.
+"""The calibration process, which prints the cost model's constants as one JSON object.
 
-Started by module name, ``python -m pubsub_cluster.workers.calibration.process``, by the tuner soon after a
-start. It is tied to the tuner before numba is imported, which takes longest.
+The tuner starts it. It ties its lifetime to the tuner's before the slow import of Numba.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import sys
 
 from pubsub_cluster.system.process import tie_to_parent
 
-NICENESS = 10  # what starts beside it comes first
+NICENESS = 10  # yield to the processes that start at the same time
 
 
 def main(argv: list[str] | None = None) -> int:

@@ -38,7 +38,7 @@ def cache_roots() -> list[Path]:
 
 
 def is_trusted(status: os.stat_result) -> bool:
-    """Say whether only this user, root or the owner of the installed package can have written a file.
+    """Return whether only this user, root or the owner of the installed package can have written a file.
 
     A cache is executable code, and those three can already change what this process runs.
     """

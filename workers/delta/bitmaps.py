@@ -1,6 +1,6 @@
-"""Delta rows as bitmaps over blocks of events: for whatever keys cannot hold, and before there is a layout.
+"""Matches the delta rows that cannot be keyed, as bitmaps over blocks of events.
 
-Rows are compiled in *parts*, each with code spaces of its own, built from nothing but its rows.
+Rows are compiled in *parts*. Each part builds its own ordered dictionaries, so it needs no layout.
 """
 
 from __future__ import annotations
@@ -111,14 +111,7 @@ def label_intervals(tests: LabelTests, label_start: I8) -> tuple[I4, I8, I8]:
 
 
 class BitmapPart:
-    """Some rows, compiled.
-
-    Parameters
-    ----------
-    catalogue : CatalogueReader
-    rows : int32[r]
-        Catalogue rows, ascending.
-    """
+    """The compiled form of an ascending list of catalogue rows."""
 
     def __init__(self, catalogue: CatalogueReader, rows: I4) -> None:
         self.rows = rows
@@ -143,10 +136,10 @@ class BitmapPart:
         self._predicate_count = len(programs.predicate_id) + 1
 
     def programs_at(self, version: int) -> tuple[I8, I4, I4]:
-        """Return the programs of the rows that are not removed at `version`.
+        """Return the programs of the rows that are live at `version`.
 
-        One id that is updated all day leaves a dead row each time until the next generation; they must
-        neither cost time nor count as matches.
+        Every update leaves a removed row behind until the next generation. Those must not cost time or count
+        towards the match limit.
         """
         dead = is_removed(self._columns, self._programs[2], version)
         dead_count = int(np.count_nonzero(dead))

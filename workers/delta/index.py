@@ -1,12 +1,11 @@
-"""The delta: catalogue rows that a generation does not hold yet.
+"""The delta: catalogue rows that are newer than a generation's layout.
 
-Rows whose clauses each have an equality, on constants that the generation's layout knows, are found by key
-(`workers.delta.keyed`); the others, and all before there is a layout, are evaluated directly
-(`workers.delta.direct`) while that is cheap, and else as bitmaps over blocks of events
-(`workers.delta.bitmaps`). New bitmap rows make a new part, which swallows the parts before it that are not
-much larger: so a row is compiled a logarithmic number of times and there are few parts. Each matcher may hold
-rows that a batch must not see yet: the batch's row count cuts. Only this shard's rows
-(``row % shard_count == shard_idx``) are compiled.
+A row is indexed by key (`keyed`) if each of its clauses has an equality and the layout knows its constants.
+Other rows are evaluated directly (`direct`) while that is cheap, and otherwise as bitmaps (`bitmaps`). A new
+bitmap part is merged with earlier parts of similar size, so there are few parts and each row is compiled a
+logarithmic number of times.
+
+Only this shard's rows (``row % shard_count == shard_idx``) are held. A batch's row count hides newer rows.
 """
 
 from __future__ import annotations
@@ -27,22 +26,12 @@ PART_BUILD_STEPS = 200_000
 """The fixed costs of matching a bitmap part and of building one, in steps of direct evaluation."""
 MERGE_FACTOR = 2
 PRUNE_INTERVAL = 64
-"""Batches between two looks for rows by key that are removed."""
+"""Batches between checks for removed keyed rows."""
 PRUNE_CLAUSES_MIN = 1_024
 
 
 class DeltaIndex:
-    """The rows from `base_rows` on.
-
-    Parameters
-    ----------
-    catalogue : CatalogueReader
-    base_rows : int
-        First row that the generation does not hold.
-    limits : Limits
-    keyed : KeyedRows, optional
-        For what can be found by key in the labels of the generation.
-    """
+    """Matches the catalogue rows from `base_rows` on. Without `keyed`, no row is indexed by key."""
 
     def __init__(
         self, catalogue: CatalogueReader, base_rows: int, limits: Limits, keyed: KeyedRows | None = None
@@ -115,21 +104,10 @@ class DeltaIndex:
                 part.match(batch, counts.rows, version, self._pairs)
 
     def prepare(self, row_stop: int, shard: tuple[int, int], version: int, rows_max: int) -> bool:
-        """Take in the rows below `row_stop` that are not there yet, `rows_max` of them at most.
+        """Index up to `rows_max` more rows below `row_stop`; return whether the delta has caught up.
 
-        Parameters
-        ----------
-        row_stop : int
-        shard : tuple of (int, int)
-            Shard and shard count; other ones than before begin anew.
-        version : int
-            Of the batch that is matched next, or the last one that was: rows removed then may be left out.
-        rows_max : int
-
-        Returns
-        -------
-        bool
-            Whether all are there.
+        `shard` is (index, count), and changing it rebuilds the delta. Rows removed by `version` may be
+        omitted.
         """
         is_complete = self._extend(row_stop, shard, version, rows_max)
         if self._rows_in_parts() < self._unkeyed.count:
@@ -141,7 +119,7 @@ class DeltaIndex:
     ) -> bool:
         self._extended_to = None
         is_older = self._keyed is not None and version < self._keyed.pruned_version
-        if shard != self._shard or is_older:  # a task of a dead worker may be older than what was matched
+        if shard != self._shard or is_older:  # a task reassigned from a dead worker may be older
             self._parts, self._stop, self._shard = [], self._base_rows, shard
             self._unkeyed.count = 0
             if self._keyed is not None:
@@ -171,7 +149,7 @@ class DeltaIndex:
             self._keyed.warm_up(encoded, pairs)
 
     def _prune(self, version: int) -> None:
-        """Drop removed rows once they are not a few: each update of an id leaves one behind."""
+        """Periodically drop removed rows, of which every update leaves one."""
         assert self._keyed is not None
         self._prune_in -= 1
         if self._prune_in > 0:

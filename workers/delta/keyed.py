@@ -1,12 +1,8 @@
-"""Delta rows by key: clauses with an equality, in the labels of the layout that the delta belongs to.
+"""Indexes delta rows by their equalities, reusing the labels of the layout.
 
-The layout's encoder has given every value of a batch its label already; a row of the delta whose constants
-the layout knows is a matter of these labels. Each of its clauses hangs off a key, one equality or two, so
-that an event meets only clauses whose equalities it has (`workers.kernels.delta.keyed`), and a row is added
-at the cost of its literals (`workers.kernels.delta.keyed_rows`).
-
-Which pairs of attributes are worth looking for in every event is chosen from the rows themselves, again and
-again while they become more: `choose_pairs`.
+Each clause is listed under a key of one or two equalities, so an event visits only clauses whose key it
+satisfies, and adding a row costs time proportional to its literals. `choose_pairs` picks the attribute pairs
+from a sample of the rows, and again as the delta grows. The kernels are in `workers.kernels.delta`.
 """
 
 from __future__ import annotations
@@ -62,14 +58,14 @@ REVIEW_FIRST = 256
 REVIEW_FACTOR = 4
 SAMPLE_CLAUSES = 1_024
 PREDICATES_FIRST = 4_096
-"""Predicates at which it is first asked whether any row still has them, and then at each doubling."""
+"""The predicate count at which pruning first discards unused predicates; it then doubles."""
 POINTS_MAX = 8
 PAIRS_MAX = 16
 PROBE_NS, CANDIDATE_NS = 12.0, 2.0
-"""What looking for one pair costs an event, and each clause in a list that it finds."""
+"""The cost per event of probing one pair, and of checking one clause found."""
 
 PRUNE_SHARE = 1 / 6
-"""Of the clauses, that are of removed rows: then the others are copied."""
+"""The fraction of removed clauses that triggers compaction."""
 
 _HASHED = ("predicate_slot", "key")
 _COPIED = ("clause_row", "clause_first", "clause_start", "stamp", "literal", "entry", "entry_clause")
@@ -82,14 +78,14 @@ _match_keyed = FixedSignature(match_kernels.match_keyed)
 
 
 def choose_pairs(clause: I4, attribute: I4, share: F8, expected_count: int) -> list[tuple[int, int]]:
-    """Choose the pairs of attributes that are worth a look in every event: the greedy way.
+    """Greedily choose the attribute pairs that save more time than probing them costs.
 
     Parameters
     ----------
     clause, attribute : int32[k]
         Equalities of a sample of clauses, those of a clause side by side, attributes ascending.
     share : float64[k]
-        Of the events that each is taken to hold for.
+        The estimated selectivity of each equality.
     expected_count : int
         Clauses for which the choice is made.
 
@@ -128,16 +124,7 @@ def choose_pairs(clause: I4, attribute: I4, share: F8, expected_count: int) -> l
 
 
 class KeyedRows:
-    """Rows of one shard by key.
-
-    Parameters
-    ----------
-    catalogue : CatalogueReader
-    layout : LayoutView
-        Whose labels the events come in; see `can_be_keyed`.
-    lookup : Lookup
-        Of its encoder.
-    """
+    """One shard's keyed delta rows. `layout` must pass `can_be_keyed`, and `lookup` is its encoder's."""
 
     def __init__(self, catalogue: CatalogueReader, layout: LayoutView, lookup: Lookup) -> None:
         self._columns = catalogue.columns
@@ -187,19 +174,9 @@ class KeyedRows:
         self._key_attributes = _places(key_kinds)
 
     def add(self, first: int, stop: int, shard: tuple[int, int], version: int) -> I4:
-        """Add the rows [first, stop) of a shard, but for those that were removed at `version` or before.
+        """Add the rows [first, stop) of `shard` = (index, count) that are live at `version`.
 
-        Parameters
-        ----------
-        first, stop : int
-        shard : tuple of (int, int)
-            Shard and shard count.
-        version : int
-
-        Returns
-        -------
-        int32[m]
-            Rows that keys cannot hold; they are not here.
+        Returns the rows that cannot be keyed and were not added.
         """
         left = np.empty(stop - first, np.int32)
         found = 0
@@ -215,10 +192,7 @@ class KeyedRows:
             self._tables = _with_more_capacity(self._tables)
 
     def review(self) -> bool:
-        """Choose pairs anew if the rows have become many more; true if they are not those in use.
-
-        Then `clear` and add all rows again.
-        """
+        """Choose pairs again after enough growth. If True, the caller must `clear` and re-add all rows."""
         if self.clause_count < self._review_at:
             return False
         self._review_at = REVIEW_FACTOR * self.clause_count
@@ -229,12 +203,9 @@ class KeyedRows:
         return True
 
     def prune(self, version: int) -> bool:
-        """Forget rows that were removed at `version` or before, if they are not a few.
+        """Drop the rows removed by `version`, if there are enough of them.
 
-        Returns
-        -------
-        bool
-            Whether there are many predicates that only such rows had; then `clear` and add all rows again.
+        Returns True if predicates have accumulated too; the caller must then `clear` and re-add all rows.
         """
         clause_count = self.clause_count
         if self._dead_count(version) < PRUNE_SHARE * clause_count:
@@ -277,7 +248,7 @@ class KeyedRows:
             pairs.grow()
 
     def warm_up(self, encoded: EncodedBatch, pairs: Pairs) -> None:
-        """Compile or load whatever may be called; there are no rows."""
+        """Compile or load every kernel. Call it before adding rows."""
         self.prune(0)
         self._tables = _with_more_capacity(self._tables, everything=True)
         self.match(encoded, 0, 0, pairs)
@@ -314,12 +285,12 @@ def catalogue_sources(catalogue: CatalogueReader) -> tuple[RowSource, PredicateS
 
 
 def can_be_keyed(layout: LayoutView) -> bool:
-    """Tell whether the labels of a layout fit into keys."""
+    """Return whether the labels of a layout fit into keys."""
     return len(layout.row_catalogue) > 0 and int(layout.label_start[-1]) < SLOTS_MAX
 
 
 def _places(marks: npt.NDArray[np.uint8]) -> I4:
-    """Return where there is a mark, int32."""
+    """Return the indices of the non-zero marks."""
     return frozen(marks.nonzero()[0].astype(np.int32))
 
 
@@ -343,7 +314,7 @@ def _empty_tables() -> KeyedTables:
 
 
 def _with_more_capacity(tables: KeyedTables, everything: bool = False) -> KeyedTables:
-    """Return the same tables, with twice the room where it is scarce (`keyed_rows.has_capacity`)."""
+    """Return the tables with each nearly full array doubled (see `keyed_rows.has_capacity`)."""
     used = tables.used.tolist()
     clause_count = used[NEEDED]
     predicates = used[PREDICATES] + ROW_LITERALS_MAX

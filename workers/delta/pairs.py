@@ -51,15 +51,10 @@ class Pairs:
         self.count = count
 
     def fill(self, run: Callable[[int, int, PairArrays], Step], at: int) -> None:
-        """Call a kernel until it is through, with more room whenever it asks for it.
+        """Call a kernel until it finishes, growing `out` whenever it overflows.
 
-        Parameters
-        ----------
-        run : callable
-            Called with where to go on, how many pairs there are, and (event, row) to write more to; returns
-            a status, where to go on, and how many pairs there are.
-        at : int
-            Where to begin.
+        `run` takes (position, pair count, `out`) and returns (status, position, pair count). It starts at
+        `at`.
 
         Raises
         ------
@@ -86,7 +81,7 @@ class Pairs:
 
 
 def too_many_matches(seen: int, limit: int) -> LimitError:
-    """Return the error of a batch with more matches than a batch may give."""
+    """Return the error for a batch that exceeds the match limit."""
     return LimitError(
         "a batch matches too many subscriptions",
         seen=seen,

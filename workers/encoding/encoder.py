@@ -1,8 +1,7 @@
-"""The encoder: from a decoded batch to labels and bits per event, against one set of code spaces.
+"""Encodes a validated batch into labels and bits, using one set of ordered dictionaries.
 
-It validates nothing (`protocol.batch` did) and decides nothing: it brings every input into the one array type
-that the kernels are compiled for (read-only, contiguous, aligned), allocates and calls: one kernel for all
-dense columns, one for rows, or for decoded values one per attribute and one to arrange the result.
+This module prepares arrays and calls kernels: one for dense columns, one for scanned rows, or, for values
+decoded in Python, one per attribute and one that sorts the result by event.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ from pubsub_cluster.workers.strings.bits import TextBits
 _NONE = frozen(np.zeros(0, np.int32))
 _ENTRIES_MIN = 256
 TILE_LABELS = second_level_bytes() // 16
-"""A quarter of the second-level cache: they stay in it from being made until they are matched."""
+"""Labels per tile: a quarter of the L2 cache, so that they stay cached until they are matched."""
 _DENSE_BUFFER_MAX = 1 << 22
-"""Entries. Fresh memory is given page by page, which takes a fifth of the time of matching."""
+"""The largest buffer to reuse, in entries. Page faults on a new one cost a fifth of the matching time."""
 _encode_entries = FixedSignature(encode.encode_entries)
 _encode_columns = FixedSignature(columns.encode_columns)
 
@@ -48,7 +47,7 @@ class EncodedBatch(NamedTuple):
     event_count : int
     entry_start : int64[n+1]
     entry_attribute, entry_label : int32[]
-        Perhaps longer than what the events have of them. Within an event grouped by attribute, attributes
+        May have unused items at the end. Within an event grouped by attribute, attributes
         ascending; labels of one attribute are distinct.
     bit_start : int64[n+1]
     bit : int32[]
@@ -118,10 +117,7 @@ class Encoder:
         return self.encode(batch.raw)
 
     def encode_in_tiles(self, batch: EventBatch) -> Iterator[EncodedBatch]:
-        """Encode a batch as `encode_batch`, events of dense columns some at a time, in order.
-
-        Each is valid until the next is asked for.
-        """
+        """Like `encode_batch`, but yield dense columns in tiles. Each is valid until the next."""
         if batch.dense is None:
             yield self.encode_batch(batch)
             return
@@ -153,7 +149,7 @@ class Encoder:
         return EncodedBatch(*out.encoded[:4], *self._bits_of(batch))
 
     def _given(self, dense: DenseColumns) -> tuple[U1, I8]:
-        """Return the bytes and the columns that `encode_columns` takes; `_dense_rows` are theirs then."""
+        """Select `_dense_rows` for these columns and return the inputs of `encode_columns`."""
         if self._dense_rows.plan is not dense.plan:
             self._dense_rows = _DenseRows(dense.plan, self._attribute_of)
         return self._dense_rows.picked.gather(dense)
@@ -252,7 +248,7 @@ class Encoder:
 
 
 class _DenseRows:
-    """The columns of a plan whose attributes an encoder knows, and what it remembers between batches."""
+    """The columns of a plan that an encoder uses, with buffers that are reused across batches."""
 
     def __init__(self, plan: ColumnPlan, attribute_of: Mapping[str, int]) -> None:
         self.plan = plan
@@ -263,7 +259,7 @@ class _DenseRows:
         self._buffer = (np.empty(0, np.int32), np.empty(0, np.int32))
 
     def buffers_for(self, attribute_count: int, label_count: int) -> tuple[I4, I4]:
-        """Return room for so many attributes and labels of entries, valid until the next call."""
+        """Return output buffers for attributes and labels, valid until the next call."""
         kept = self._buffer
         if attribute_count > len(kept[0]) or label_count > len(kept[1]):
             kept = np.empty(attribute_count, np.int32), np.empty(label_count, np.int32)
@@ -281,7 +277,7 @@ class _DenseRows:
 
 
 class _RowBuffers:
-    """Memory for the labels of one small batch of rows after another."""
+    """Reusable output buffers for small batches of rows."""
 
     def __init__(self, event_count: int, entry_count: int) -> None:
         self.entry_start = np.empty(event_count + 1, np.int64)
@@ -292,7 +288,7 @@ class _RowBuffers:
 
 
 class _NameNumbers:
-    """The attributes of an encoder by the numbers that a `NameTable` gives to their names."""
+    """Maps `NameTable` numbers to an encoder's attributes."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = names

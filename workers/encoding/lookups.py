@@ -1,8 +1,7 @@
-"""How each attribute's values find their labels: the choice, from its constants, and the tables for it.
+"""Chooses each attribute's lookup method and builds its tables (see `kernels.encoding.lookup`).
 
-Reported by `LookupChoice`, so that nobody has to guess what a layout does. A hash table whose longest probe
-is long (constants can be crafted) is given up for binary search: labels never depend on the choice, except
-that attributes without a comparison by order may have all their gaps in one (`kernels.encoding.lookup`).
+A hash table with a long probe sequence, which crafted constants could cause, is replaced by binary search.
+The method does not affect labels, except that hashing gives all gaps the same one.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.scalars import uint64
 
 DIRECT_SIZE_MIN = 256
-"""An integer table may have so many places whatever it holds, or `DIRECT_SPREAD` times its constants."""
+"""A direct table may have this many slots, or `DIRECT_SPREAD` per constant if that is more."""
 DIRECT_SPREAD = 8
 DIRECT_SIZE_MAX = 1 << 22
 BYTE_PLACES = 256
-"""A table grows by no more to have a place for every integer of one byte; all together: `BYTE_PLACES_MAX`."""
+"""The most slots added to one table to cover all int8 values. `BYTE_PLACES_MAX` limits the total."""
 BYTE_PLACES_MAX = 1 << 18
 HASH_COUNT_MIN = 5
 """Fewer constants are found as fast by binary search."""
@@ -97,9 +96,9 @@ def build_lookup(spaces: CodeSpaces, test: I4 | None = None) -> kernels.Lookup:
 
 
 def kinds_with_order(spaces: CodeSpaces, test: I4) -> npt.NDArray[np.bool_]:
-    """Return for which attributes some test tells one gap of a kind from another.
+    """Return for which attributes some test distinguishes between the gaps of a kind.
 
-    For the others all values that are no constants behave alike: they may share one gap label.
+    For the others all values that are not constants behave alike: they may share one gap label.
 
     Parameters
     ----------
@@ -171,10 +170,9 @@ def _number_methods(spaces: CodeSpaces, is_ordered: npt.NDArray[np.bool_]) -> tu
 
 
 def _direct_places(smallest: int, largest: int, byte_places_left: int) -> tuple[int, int, int]:
-    """Return the integer of a table's first place, how many places it has, and how many of them are more.
+    """Return a direct table's first value, its size, and the slots added to cover all int8 values.
 
-    One place before the smallest and one after the largest stand for all beyond. Where constants are small,
-    there is a place for every integer of one byte: columns of those are most of what publishers send.
+    One extra slot at each end represents all values beyond it. One-byte columns are the most common input.
     """
     low, high = smallest - 1, largest + 1
     least, most = min(low, kernels.INT8_MIN), max(high, kernels.INT8_MAX)

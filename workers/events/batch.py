@@ -1,8 +1,8 @@
-"""A batch as a worker reads it: scanned or seen as columns at once, decoded by attribute only when asked.
+"""A worker's view of a batch, which avoids decoding values in Python where it can.
 
-Rows (JSON, MessagePack) become a `FlatBatch`. Columns that need no closer look are used as they come
-(`workers.events.dense`). Everything else is what `decode_payload` makes of it. `raw` gives values by
-attribute. Of scanned rows it has only the attributes that the scanner wanted.
+JSON and MessagePack rows are scanned into a `FlatBatch`. Columns that need no conversion are used in place
+(`dense`). Anything else goes through `decode_payload`. `raw` lazily groups values by attribute; for scanned
+rows it has only the attributes that the scanner selected.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class EventBatch:
     schema : Schema
     limits : Limits
     column_reader : ColumnReader, optional
-        Of the same schema and limits; kept from batch to batch it knows what headers say.
+        Of the same schema and limits; reuse it across batches to cache parsed headers.
     scanner : Scanner, optional
         Over `names`; the batch is valid until it is used again. By default all attributes are read.
 

@@ -1,8 +1,7 @@
-"""Dense columns of a payload as the kernel takes them: one array of bytes, and where in it each column lies.
+"""Presents a payload's dense columns to the kernel as one byte array and a table of offsets.
 
-What the header says of the columns is worked out once: a publisher's batches are mostly alike. The buffers of
-a chunk are read where they lie; others are copied into one array of bytes, which takes less than an array for
-each.
+Parsed headers are cached, because a publisher's batches are usually alike. Buffers in a shared-memory chunk
+are read in place. Others are copied into one array, which is cheaper than wrapping each in its own.
 """
 
 from __future__ import annotations
@@ -42,18 +41,18 @@ _ANY_SIZE = -1
 _ITEM_BYTES = {kernels.INTEGERS: 8, kernels.DOUBLES: 8, kernels.BOOLEANS: 1, kernels.TEXTS: _ANY_SIZE}
 _has_nan = FixedSignature(kernels.has_nan)
 _KNOWN_COLUMNS_MAX = 4_096
-"""Columns of all that is remembered of payloads, so that wide ones are not remembered in numbers."""
+"""Bounds the header cache by total columns, so that wide payloads cannot inflate it."""
 _KNOWN_NUMBERS_MAX = 4 * _KNOWN_COLUMNS_MAX
-"""Starts of buffers, and columns, of all that is remembered of chunks."""
+"""Bounds the cache of offset tables, by total buffers and columns."""
 
 
 _JOINED_MAX_BYTES = 1 << 16
-"""Fewer are joined in one call; for more, fresh memory would take longer, given page by page, than a copy."""
+"""Larger payloads are copied into a reused buffer, to avoid page faults."""
 _BUFFER_BYTES_MAX = 1 << 24
 
 
 class _ColumnBuffers(NamedTuple):
-    """Type of a column, bytes of a value, and the numbers of its buffers; NO_BUFFER for what it has not."""
+    """A column's type, item size in bytes and buffer indices (NO_BUFFER if absent)."""
 
     kind: int
     item: int
@@ -63,18 +62,7 @@ class _ColumnBuffers(NamedTuple):
 
 
 class ColumnPlan:
-    """What the header says of a batch's columns, all of which can be used as they are.
-
-    Parameters
-    ----------
-    columns : sequence of mapping
-        Of a checked header.
-
-    Attributes
-    ----------
-    names : list of str
-    places : list of _ColumnBuffers
-    """
+    """The names and buffers of a validated header's columns, none of which needs conversion."""
 
     def __init__(self, columns: Sequence[Mapping[str, Any]]) -> None:
         self.names = [column["name"] for column in columns]
@@ -93,7 +81,7 @@ class ColumnPlan:
         return len(self._size_of) - 1
 
     def check(self, event_count: int, sizes: Sequence[int]) -> None:
-        """Raise `ProtocolError` if the buffers are not those that the header says."""
+        """Raise `ProtocolError` if the buffers do not match the header."""
         if self._known[0] == event_count and self._known[1] == sizes:
             return
         if len(sizes) != len(self._size_of):
@@ -142,7 +130,7 @@ class DenseColumns(NamedTuple):
 
 
 class PickedColumns:
-    """Some columns of a plan, brought together for the kernels.
+    """A subset of a plan's columns, gathered for the kernels.
 
     Parameters
     ----------
@@ -168,10 +156,7 @@ class PickedColumns:
         self._buffer: U1 = np.empty(0, np.uint8)
 
     def gather(self, dense: DenseColumns) -> tuple[U1, I8]:
-        """Return `data` and `columns` as the kernels want them, valid as long as the buffers are.
-
-        And until the next call.
-        """
+        """Return the kernels' `data` and `columns`, valid until the next call and while the buffers exist."""
         buffers = dense.buffers
         if isinstance(buffers, ChunkBuffers):
             return buffers.content, self._columns(buffers.starts)
@@ -192,12 +177,12 @@ class PickedColumns:
         """Return the kernels' description of the columns whose buffers start there."""
         known = self._known.get(starts)
         if known is None:
-            of = (*starts, kernels.NO_BUFFER)  # the last one is where numbers are -1
+            of = (*starts, kernels.NO_BUFFER)  # index -1 maps to NO_BUFFER
             rows = [
                 (place.kind, attribute, of[place.valid], of[place.values], of[place.offsets], place.item)
                 for place, attribute in self._places
             ]
-            # What is remembered by is as long as all columns, also where few or none are picked.
+            # Count the key too: it covers every buffer, however few columns are picked.
             self._known_numbers += len(of) + len(rows)
             if self._known_numbers > _KNOWN_NUMBERS_MAX:
                 self._known.clear()
@@ -208,7 +193,7 @@ class PickedColumns:
 
 
 class _ReadPlan(NamedTuple):
-    """How columns are read that can be used as they are."""
+    """A column plan and its float columns, which must be checked for NaN."""
 
     plan: ColumnPlan
     floats: PickedColumns | None
@@ -226,7 +211,7 @@ class ColumnReader:
     def __init__(self, schema: Schema, limits: Limits) -> None:
         self._schema = schema
         self._text_size_max = limits.string_size_bytes_max
-        # By the identity of headers, which are kept too: those of a chunk's payloads that lie alike are one.
+        # Keyed by id(): equal chunk headers are one object, which the entry keeps alive.
         self._known: dict[int, tuple[Mapping[str, Any], _ReadPlan | None]] = {}
         self._known_columns = 0
         self._columns: list[Any] = []

@@ -24,7 +24,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NU
 class FlatBatch(NamedTuple):
     """Values of n events; the entries of event i are those from ``event_first[i]`` to ``event_stop[i]``.
 
-    All arrays are read-only. Those of entries may be longer than what the events have of them.
+    All arrays are read-only. The entry arrays may have unused items.
 
     Attributes
     ----------

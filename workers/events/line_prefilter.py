@@ -1,7 +1,7 @@
-"""Lines that may hold one of some literals, many lines at a time: what most log lines fail at first.
+"""A literal prefilter that rejects most log lines in bulk, before they are parsed.
 
-`language.strings.line_literals` says what must be looked for. The regular expressions made there are exact
-about what passes here; they look at every byte, and are called line by line.
+`language.strings.line_literals` supplies the literals. Its slower regular expressions then check the lines
+that pass.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pubsub_cluster.workers.kernels.parsing import prefilter as kernels
 LITERAL_BYTES_MIN = 3
 _WINDOW_BYTES = 4
 _FREQUENT_FIRST = b'0 eaotinrs1c2l"d-m3.u4p5:_68f79hgb,\\wyvk'
-"""Bytes of logs. What is not here is rarer; rare grams are seldom compared in vain."""
+"""Common bytes in logs, most frequent first. Rare trigrams give fewer false positives."""
 _FOLDING = "\u017f".encode(), "\u212a".encode()
 """The characters beyond ASCII that fold to an ASCII letter."""
 _mark_lines = FixedSignature(kernels.mark_lines)
@@ -64,13 +64,13 @@ class LinePrefilter:
 
 
 def _rarest_window(literal: bytes) -> int:
-    """Return where the bytes of a literal begin whose grams are looked for."""
+    """Return the offset of the rarest four bytes of a literal."""
     rank = [_FREQUENT_FIRST.find(byte) % 256 for byte in literal]  # not found: 255
     places = range(max(len(literal) - _WINDOW_BYTES, 0) + 1)
     return max(places, key=lambda place: sum(rank[place : place + _WINDOW_BYTES]))
 
 
 def _grams(part: bytes) -> list[int]:
-    """Return the grams of two or three bytes; after two any may come."""
+    """Return the trigram of three bytes, or all trigrams that start with two bytes."""
     bits = [(byte & 31,) for byte in part] + [tuple(range(32))] * (3 - len(part))
     return [a | b << 5 | c << 10 for a, b, c in product(*bits)]

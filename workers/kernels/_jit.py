@@ -23,10 +23,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Status(enum.IntEnum):
-    """What a kernel answers; wrappers turn it into a retry or an error."""
+    """A kernel's result code, which its caller turns into a retry or an error."""
 
     OK = 0
-    OVERFLOW = 1  # an output array is full: grow it and go on from the value returned
+    OVERFLOW = 1  # an output array is full: grow it and resume from the position returned
 
 
 OK = int(Status.OK)
@@ -85,20 +85,13 @@ def leaf(function: F) -> F:
 
 
 class FixedSignature:
-    """A kernel that one place calls, always with arguments of the types of the first call.
+    """Calls a kernel's machine code directly, for the argument types of the first call.
 
-    A dispatcher finds out the type of every array of every call, which takes ten times as long as handing
-    them over: for one event that is longer than matching it. Nothing of that is left here, so whoever calls
-    must know the types (`workers.kernels.inputs`); with `NUMBA_BOUNDSCHECK` they are compared.
+    Numba's dispatcher inspects every array on every call, which costs more than matching one event. This
+    class skips that, so the caller must always pass the same types (see `inputs`). They are checked only
+    under `NUMBA_BOUNDSCHECK`.
 
-    Parameters
-    ----------
-    function : kernel
-
-    Attributes
-    ----------
-    call : callable
-        The same as calling this object, but from the second call on without a Python frame.
+    The attribute `call` is equivalent to calling the object, but saves a Python frame after the first call.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:

@@ -11,7 +11,7 @@ from pubsub_cluster.shm.index.layout import frozen
 
 
 def kernel_input(array: npt.NDArray[Any], dtype: Any) -> npt.NDArray[Any]:
-    """Return `array` read-only, contiguous, aligned and of `dtype`, as kernels want it; copied if need be."""
+    """Return `array` read-only, contiguous, aligned and of `dtype`, copying it only if necessary."""
     if array.dtype != dtype or not array.flags.c_contiguous or not array.flags.aligned:
         array = np.array(array, dtype, order="C")
     return frozen(array) if array.flags.writeable else array

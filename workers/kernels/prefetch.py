@@ -1,7 +1,7 @@
-"""Prefetch: ask for a cache line early, so that independent accesses wait for memory together.
+"""Software prefetch, so that independent cache misses overlap.
 
-`prefetch(array, at)` is a hint with no other effect: any `at` is allowed, nothing is read that the program
-could see. Interpreted (``NUMBA_DISABLE_JIT=1``) it does nothing.
+`prefetch(array, at)` is only a hint, and `at` may be out of bounds. With ``NUMBA_DISABLE_JIT=1`` it does
+nothing.
 """
 
 from __future__ import annotations

@@ -1,13 +1,16 @@
-"""What the matching kernels read and the memory they work in: named tuples of arrays, in groups by use.
+"""The inputs and working memory of the matching kernels, as named tuples of arrays.
 
-A leaf is given the groups or arrays that it needs, never all: each array is seven words to the compiler, and
-how long compiling takes is a matter of those.
+`MatchTables` holds a layout's columns (`shm.segments.columns`), `EventTables` an encoded batch, and `Scratch`
+the working memory of one thread for one layout. Helpers receive only the groups that they need, because every
+array argument adds to the compile time.
 
-`MatchTables` are columns of a layout (`shm.segments.columns`, family "layout") and this worker's share;
-`EventTables` an encoded batch; `Scratch` belongs to one kernel thread and one layout.
+- A *label* is the dictionary code of a value. A *point* is an equality predicate on one label.
+- A *flag* is a byte that holds a literal's truth value for the current event.
+- A hash or direct table's key has one *part* per attribute. Its *part code* is ``2 * attribute + by_cell``.
+- A *digit* is an event's value for one part: its point, or a range cell that contains its label.
+- A *slot* leads to clause clusters without a table lookup.
 
-A *part code* is ``2 * attribute + by_cell``: what one part of a table's key is made of. A *digit* is the
-number that an event's label gives for it: its point, or a cell.
+Comments give array lengths in brackets, for A attributes, T tables, R rows and n events.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from pubsub_cluster.language.arrays import I4, I8, U1, U2, U8
 from pubsub_cluster.workers.kernels.scalars import uintp
 
 Index = uintp
-"""In hot loops: an index of this type is not looked at for being negative."""
+"""An unsigned index for hot loops: Numba omits the check for a negative index."""
 
 SEVERAL = -1
 """In `label_of`: the attribute has several values."""
@@ -29,18 +32,19 @@ SEVERAL = -1
 NO_DIGIT, SEVERAL_DIGITS = -1, -2
 PAIR_HOLDS, PAIR_FAILS = (1, 256) if sys.byteorder == "little" else (256, 1)
 PENDING_MAX = 256
-"""Probes and clusters on their way at a time."""
+"""The most probes, and the most clusters, in flight at a time."""
 
 CURSOR_ENTRY, CURSOR_TABLE, CURSOR_COMBINATION, CURSOR_STEP, CURSOR_CLUSTER = 0, 1, 2, 3, 4
 CURSOR_SIZE = 5
 CURSOR_POINTS, CURSOR_SINGLE = 5, 7
 CURSOR_AND_EVENTS = 9
-"""Behind the cursor, of the last event with an even number and of the last with an odd one: how many points
-it has, and whether no attribute has several values."""
+"""After the cursor come two items for each of the two events in flight (even and odd index): its number of
+points, and whether all its attributes are single-valued.
+"""
 
 
 class Points(NamedTuple):
-    """Labels that are points: with a point predicate each."""
+    """Maps labels to their equality predicates."""
 
     point_base: I8  # [A]: first item in label_point, -1 for none
     label_point: I4  # point predicate of a label, -1 for none
@@ -48,7 +52,7 @@ class Points(NamedTuple):
 
 
 class FlagLists(NamedTuple):
-    """Labels to the flags, other than those of points, of the predicates that they make hold."""
+    """Maps labels to the flagged predicates, other than points, that they satisfy."""
 
     flag_base: I8  # [A]: first item in flag_start, -1 for none
     flag_start: I4  # [n+1]
@@ -56,14 +60,14 @@ class FlagLists(NamedTuple):
 
 
 class Slices(NamedTuple):
-    """Labels to cells."""
+    """Maps labels to range cells."""
 
     slice_start: I4  # [A+1]
     slice_label: I4  # first label of each slice
 
 
 class Parts(NamedTuple):
-    """What the keys of each table are made of."""
+    """The parts of each table's key."""
 
     table_part: I4  # [T+1]
     part_code: I4
@@ -72,7 +76,7 @@ class Parts(NamedTuple):
 
 
 class Areas(NamedTuple):
-    """Where the keys of each table lie."""
+    """The storage of each table."""
 
     table_area: I8  # [T]: first item in table_direct, or first entry in table_hash
     table_size: I8  # [T]: keys, or entries that a hash is looked up in
@@ -83,7 +87,7 @@ class Areas(NamedTuple):
 
 
 class Slots(NamedTuple):
-    """Clusters of the slots, which an event opens without a key."""
+    """The clusters that an event reaches without a key."""
 
     access_start: I4  # [S+1]: first cluster of each slot
     cluster_start: I8  # [C]: blob word
@@ -91,7 +95,7 @@ class Slots(NamedTuple):
 
 
 class Blobs(NamedTuple):
-    """The blob of sections: the same memory as numbers of four sizes."""
+    """The packed sections, viewed as integers of four widths."""
 
     word: I4
     half: U2
@@ -100,13 +104,13 @@ class Blobs(NamedTuple):
 
 
 def blobs_of(word: I4) -> Blobs:
-    """Return a blob, int32[], as numbers of all sizes."""
+    """Return the views of a blob."""
     whole = word[: len(word) // 2 * 2]
     return Blobs(word, word.view(np.uint16), word.view(np.uint8), whole.view(np.uint64))
 
 
 class Tests(NamedTuple):
-    """What literals mean that have no flag."""
+    """The label tests of predicates that have no flag."""
 
     predicate_test: I4  # [4P]
     set_start: I4  # [K+1]
@@ -114,7 +118,7 @@ class Tests(NamedTuple):
 
 
 class Programs(NamedTuple):
-    """Rows that are more than a conjunction."""
+    """Subscriptions that are evaluated as Boolean programs instead of conjunctions."""
 
     program_start: I4  # [G+1]
     program_code: I4  # steps
@@ -122,14 +126,13 @@ class Programs(NamedTuple):
 
 
 class MatchTables(NamedTuple):
-    """What the kernel reads of a layout and of this worker's share; columns as in
-    `shm.index.layout.LayoutView`."""
+    """A layout's columns (see `shm.index.layout.LayoutView`) and the partitions of this shard."""
 
     points: Points
     flags: FlagLists
     slices: Slices
-    attribute_table: I4  # [A+1]: first table that hangs off the attribute
-    table_attribute: I4  # attributes that tables hang off, ascending
+    attribute_table: I4  # [A+1]: first table listed under the attribute
+    table_attribute: I4  # attributes that have tables, ascending
     part_codes: I4  # the distinct ones
     parts: Parts
     areas: Areas
@@ -140,8 +143,8 @@ class MatchTables(NamedTuple):
     row_many: U1  # [R]
     many_max: int  # the largest of row_many
     has_labels: bool  # some predicate has no flag
-    has_fronts: bool  # some section has a front
-    label_shift: U1  # [A]: bits of a label that fronts do without
+    has_fronts: bool  # some section has a prefilter
+    label_shift: U1  # [A]: low bits of a label that prefilters ignore
     is_exact: bool  # no two accesses have one key
     partition_mine: U1  # [P], 1 for the partitions of this shard
 
@@ -170,7 +173,7 @@ class EventTables(NamedTuple):
 
 
 class EventFacts(NamedTuple):
-    """What literals are decided by; between events `label_of` is all 0, `flag` 0 and 1 in turn."""
+    """The current event's labels and flags. Between events, labels are 0 and flags alternate 0 and 1."""
 
     label_of: I4  # [A]: 0 missing, SEVERAL, or the label
     several: I8  # [2A]: first and last + 1 entry of an attribute with several values
@@ -178,7 +181,7 @@ class EventFacts(NamedTuple):
 
 
 class Digits(NamedTuple):
-    """What keys are computed from: while an event is probed, `digit_of` is right for all of `part_codes`."""
+    """The digits of the event being probed. `digit_of` is valid only for `MatchTables.part_codes`."""
 
     digit_of: I4  # [2A]: by part code
     option_start: I4  # [2A]: by part code, for SEVERAL_DIGITS
@@ -187,7 +190,7 @@ class Digits(NamedTuple):
 
 
 class Probes(NamedTuple):
-    """Probes of tables on their way; PENDING_MAX of each sort."""
+    """Table probes in flight. Each array has `PENDING_MAX` items."""
 
     direct_at: I8  # item of table_direct
     hash_key: I8
@@ -197,32 +200,32 @@ class Probes(NamedTuple):
 
 
 class PendingClusters(NamedTuple):
-    """PendingClusters of the blob on their way; PENDING_MAX."""
+    """Clusters that have been prefetched and await checking, at most `PENDING_MAX`."""
 
     blob_at: I8
     blob_probe: I8  # pending hash probe that led there, -1: none
 
 
 class Prefilters(NamedTuple):
-    """What fronts are looked at by, and the entries that passed one."""
+    """The event's operands for block prefilters, and the candidates that passed one."""
 
     least: U8  # [A]: seven bits of the attribute's label in each byte; between events 0
-    most: U8  # [A]: 128 less those in each byte; between events 128
+    most: U8  # [A]: 128 minus those in each byte; between events 128
     row_at: I8  # [DEFERRED_MAX + largest section]: word of the entry's row
     target_at: I8  # word of its target
     head: I4  # of its section
 
 
 class Survivors(NamedTuple):
-    """Which entries of a section hold so far."""
+    """The entries of a section that have passed every column so far."""
 
-    survivor: I4  # [largest section, and a word of marks]: those that do
-    mark: U1  # [largest section, up to a word]: 1 for those that do
+    survivor: I4  # [largest section, and a word of marks]: their indices
+    mark: U1  # [largest section, up to a word]: 1 for each survivor
     mark_word: I8  # the same memory
 
 
 class Scratch(NamedTuple):
-    """Memory of one kernel thread."""
+    """The working memory of one kernel thread."""
 
     facts: EventFacts
     flag_pair: U2  # [F]: the same memory as `EventFacts.flag`, both literals of a predicate at once

@@ -1,8 +1,8 @@
-"""Bytes of texts, eight at a time: words, hashes, equality, order, and whether they are UTF-8.
+"""String primitives that work eight bytes at a time: hashing, equality, order and UTF-8 validation.
 
-A *word* is the first eight bytes of a text as a little-endian number, zero-padded; with the size it decides
-equality of short texts. `load_word` is one load of machine code; where kernels are not compiled, or check
-their bounds, it is a loop. Hashes are of this process alone: nothing stored or answered depends on them.
+A string's *word* is its first eight bytes as a little-endian number, zero-padded. Word and length together
+identify a short string. `load_word` is one machine load, or a loop when interpreted or bounds-checked. Hashes
+are private to the process: no stored data or reply depends on them.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ def word_of(data: U1, start: int, stop: int) -> Word:
     """Return the word of ``data[start:stop]``."""
     size = stop - start
     if start + WORD_BYTES <= data.shape[0]:
-        # Shifted in two steps, as by 64 bits is not defined: sizes differ, a branch would often go wrong.
+        # Two shifts, because a shift by 64 is undefined and a branch on the size would be mispredicted.
         half = uint64(4) * uint64(min(size, WORD_BYTES))
         return load_word(data, start) & (((uint64(1) << half) << half) - uint64(1))
     word = uint64(0)
@@ -133,7 +133,7 @@ def word_of(data: U1, start: int, stop: int) -> Word:
 
 @leaf
 def swapped(word: Word) -> Word:
-    """Return the word with its bytes in the other order: words so turned order as texts do."""
+    """Byte-swap a word, so that numeric order equals string order."""
     word = ((word >> _BYTE) & _LOW_BYTES) | ((word & _LOW_BYTES) << _BYTE)
     word = ((word >> uint64(16)) & _LOW_PAIRS) | ((word & _LOW_PAIRS) << uint64(16))
     return (word >> _SHIFT) | (word << _SHIFT)
@@ -158,7 +158,7 @@ def hash_of(data: U1, start: int, stop: int, word: Word, seed: Word) -> Word:
 
 @leaf
 def same_tails(a: U1, a_start: int, b: U1, b_start: int, size: int) -> bool:
-    """Say whether two texts of one size and one word are equal."""
+    """Return whether two strings with the same length and first word are equal."""
     if size <= WORD_BYTES:
         return True
     at = WORD_BYTES

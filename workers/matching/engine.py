@@ -1,9 +1,9 @@
-"""The in-process engine: what a worker, a benchmark or a one-shot command runs to match one batch.
+"""The in-process matching engine, used by workers, `Engine`, benchmarks and one-shot commands.
 
-A batch is bound to (generation, catalogue counts): rows that the generation holds are matched by the layout's
-kernel on the partitions of this shard, later rows below the counts by the delta. Answers are catalogue rows,
-among them such as were removed or are outside their validity, which `workers.matching.visibility` drops. A
-row whose parts lie in several shards may come from each: whoever merges drops repeats.
+A batch is bound to a generation and to catalogue counts. The layout matches the generation's rows in this
+shard's partitions, and the delta matches later rows below the counts. The result may include removed or
+expired rows, which `visibility` drops. A row can match in several shards, so the caller deduplicates when
+merging them.
 """
 
 from __future__ import annotations
@@ -102,17 +102,11 @@ class MatchEngine:
         partition_mine: U1 | None = None,
         catalogue: CatalogueReader | None = None,
     ) -> None:
-        """Make a layout known; generation 0, the empty one, is from the start.
+        """Attach a layout as `generation`. Generation 0, the empty layout, is attached from the start.
 
-        Parameters
-        ----------
-        generation, layout : int, LayoutView
-        base_counts : CatalogueCounts, optional
-            What the layout covers; its own statement by default.
-        partition_mine : uint8[P], optional
-            1 for each partition to match; all by default.
-        catalogue : CatalogueReader, optional
-            Whose rows; the last one by default.
+        `base_counts` is the part of the catalogue that it covers, by default `layout.counts`.
+        `partition_mine` has a 1 for each partition to match, by default all. `catalogue` defaults to the last
+        one attached.
         """
         self._catalogue, self._one_counts = catalogue or self._catalogue, None
         self._attach(generation, layout, (base_counts or layout.counts).rows, partition_mine)
@@ -123,7 +117,7 @@ class MatchEngine:
         return None if known is None else known.base.layout
 
     def drop_layout(self, generation: int) -> None:
-        """Forget a layout; an unknown generation is no error."""
+        """Detach a layout, if it is attached."""
         self._generations.pop(generation, None)
 
     def prepare(
@@ -135,21 +129,9 @@ class MatchEngine:
         version: int,
         rows_max: int,
     ) -> bool:
-        """Take some rows into the delta of a generation, ahead of the first batch that needs them.
+        """Index up to `rows_max` delta rows ahead of time; return whether the delta has reached `counts`.
 
-        Parameters
-        ----------
-        generation : int
-        counts : CatalogueCounts
-        shard_idx, shard_count, version : int
-            As for `match_batch`.
-        rows_max : int
-            The most rows to look at.
-
-        Returns
-        -------
-        bool
-            Whether all rows of `counts` are there.
+        The other arguments are as for `match_batch`.
         """
         delta = self._generations[generation].delta
         return delta.prepare(counts.rows, (shard_idx, shard_count), version, rows_max)
@@ -272,21 +254,12 @@ class MatchEngine:
         return SingleEventMatcher(self._catalogue, *self._generations[generation], self._limits)
 
     def observe(self, batch: EventBatch, generation: int, event_count: int) -> Observation:
-        """Count what matching the first events of a batch takes in an attached layout.
-
-        Parameters
-        ----------
-        batch : EventBatch
-            As for `match_batch`.
-        generation : int
-        event_count : int
-            Events to look at, at most.
-        """
+        """Count the layout's work for the first `event_count` events of a batch."""
         base = self._generations[generation].base
         return base.observe(base.encode(batch), event_count)
 
     def lookups(self, generation: int) -> list[tuple[str, str, int, str, int]]:
-        """Return how values find their labels in an attached layout: see `messages.AttributeLookup`."""
+        """Return each attribute's lookup method in an attached layout (see `messages.AttributeLookup`)."""
         return self._generations[generation].base.lookups()
 
     def warm_up(self) -> None:

@@ -1,4 +1,4 @@
-"""A layout made ready for the kernel: its encoder, the tables that the kernel reads, its memory."""
+"""Prepares a layout for the match kernel: its encoder, input tables and scratch memory."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _match_events = FixedSignature(match_kernels.match_events)
 
 
 class Observation(NamedTuple):
-    """What matching some events takes.
+    """The work counted while probing a sample of events.
 
     Attributes
     ----------
@@ -208,7 +208,7 @@ class LayoutIndex:
             self._out = np.concatenate((self._out, np.empty_like(self._out)))
 
     def observe(self, encoded: EncodedBatch, event_count: int) -> Observation:
-        """Count what matching the first events takes."""
+        """Count the work for the first `event_count` events."""
         self._reserve_for(encoded)
         work = np.zeros((len(self.layout.table_mode) + 1, observe_kernels.KINDS), np.int64)
         stop = min(event_count, encoded.event_count)

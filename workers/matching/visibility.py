@@ -1,4 +1,4 @@
-"""What a batch may see of its matches: the last step of matching, after layout and delta."""
+"""The last step of matching: keeps only the subscriptions that are visible to a batch."""
 
 from __future__ import annotations
 
@@ -18,12 +18,7 @@ _keep_visible = FixedSignature(kernels.keep_visible)
 
 
 class Visibility:
-    """Tells what is removed, or outside its validity.
-
-    Parameters
-    ----------
-    catalogue : CatalogueReader
-    """
+    """Filters out removed subscriptions and those outside their validity window."""
 
     def __init__(self, catalogue: CatalogueReader) -> None:
         columns = catalogue.columns
@@ -38,18 +33,10 @@ class Visibility:
         now_us: int,
         refused: Collection[int] = (),
     ) -> MatchResult:
-        """Return what a batch may see of its matches, by handle.
+        """Return the matches that are live at `version` and valid at `now_us`, sorted by handle per event.
 
-        Parameters
-        ----------
-        result : MatchResult
-            Of `MatchEngine.match_batch`; used up.
-        counts : CatalogueCounts
-        version, now_us : int
-            The batch's moment: rows removed at this version or before, and those with a validity window that
-            this time is not in, are not for it.
-        refused : collection of int
-            Events that are refused: they match nothing, not even what holds for an empty event.
+        `result` is modified in place. Events in `refused` match nothing, not even subscriptions that an empty
+        event would satisfy.
         """
         offsets, rows, delta_us = result
         if len(rows):

@@ -1,7 +1,7 @@
-"""Columns of a block of retained events: `RawBatch` made small, joined and thinned out.
+"""Compact columnar storage for retained events, with concatenation and filtering.
 
-An attribute that every event has once needs no event numbers, whole numbers keep no fractions and take the
-narrowest type that holds them, texts are numbered within the block.
+An attribute that occurs once in every event stores no event indices. Integers use the narrowest type, and
+strings are dictionary-encoded per block.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Block(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        """About the memory that it takes."""
+        """The approximate memory use."""
         return sum(_size_bytes(column) for column in self.columns.values())
 
 
@@ -97,7 +97,7 @@ def block_of(raw: RawBatch) -> Block:
 
 
 def joined(blocks: Sequence[Block]) -> Block:
-    """Return the events of several blocks, one after the other, as one."""
+    """Concatenate blocks."""
     if len(blocks) == 1:
         return blocks[0]
     first = np.cumsum([0, *(block.event_count for block in blocks)])

@@ -1,4 +1,4 @@
-"""Messages between the coordinator and the process that retains events: MessagePack on the socket."""
+"""MessagePack messages between the coordinator and the retainer. Docstrings start with the sender."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import msgspec
 
 
 class RetainerHello(msgspec.Struct, tag="retainer_hello", frozen=True):
-    """Retainer: I am up and want my setup."""
+    """Retainer: started, and waiting for `RetainerSetup`."""
 
     pid: int
 
 
 class RetainerSetup(msgspec.Struct, tag="retainer_setup", frozen=True):
-    """Coordinator: how events and expressions are read, and how much is retained."""
+    """Coordinator: the schema, the limits and the retention bounds."""
 
     schema: dict[str, Any]
     limits: dict[str, int]
@@ -24,15 +24,15 @@ class RetainerSetup(msgspec.Struct, tag="retainer_setup", frozen=True):
 
 
 class SchemaExtended(msgspec.Struct, tag="schema", frozen=True):
-    """Coordinator: the schema, extended; batches and questions after this message are read by it."""
+    """Coordinator: use this extended schema for later batches and queries."""
 
     schema: dict[str, Any]
 
 
 class Retain(msgspec.Struct, tag="retain", frozen=True):
-    """Coordinator: retain the good events of this batch until `valid_until`.
+    """Coordinator: retain this batch's valid events until `valid_until`.
 
-    `version` and `accepted_us` are its moment, `now_us` is now; `header` and `buffers` are its payload.
+    It was accepted at `version` and `accepted_us`. `header` and `buffers` are its payload.
     """
 
     publisher: str
@@ -46,14 +46,14 @@ class Retain(msgspec.Struct, tag="retain", frozen=True):
 
 
 class Wanted(msgspec.Struct, frozen=True):
-    """A new subscription: the version that made it, its expression as JSON."""
+    """A new subscription: the version that created it, and its expression as JSON."""
 
     version: int
     expression: bytes
 
 
 class Ask(msgspec.Struct, tag="ask", frozen=True):
-    """Coordinator: which retained events do these match at `now_us`? Tell at most `told_max` of each."""
+    """Coordinator: match these subscriptions at `now_us`, returning at most `told_max` events for each."""
 
     number: int
     now_us: int
@@ -62,24 +62,24 @@ class Ask(msgspec.Struct, tag="ask", frozen=True):
 
 
 class Now(msgspec.Struct, tag="now", frozen=True):
-    """Coordinator: it is `now_us`; let go of what is not valid any more."""
+    """Coordinator: drop the events that have expired by `now_us`."""
 
     now_us: int
 
 
 class RetainerShutdown(msgspec.Struct, tag="retainer_shutdown", frozen=True):
-    """Coordinator: leave."""
+    """Coordinator: exit."""
 
 
 class Counts(msgspec.Struct, frozen=True):
-    """What is retained, and what became of the rest.
+    """Retention statistics.
 
     Attributes
     ----------
     events, size_bytes : int
         Retained now.
     retained, expired, dropped : int
-        Events that were ever retained; whose validity ended; that a bound on count, bytes or age pushed out.
+        Total events stored, expired, and evicted by the count, size or age limit.
     """
 
     events: int = 0
@@ -90,13 +90,13 @@ class Counts(msgspec.Struct, frozen=True):
 
 
 class Retained(msgspec.Struct, tag="retained", frozen=True):
-    """Retainer: done with the oldest `Retain` that was not told of yet."""
+    """Retainer: acknowledges the oldest unacknowledged `Retain`."""
 
     counts: Counts
 
 
 class Found(msgspec.Struct, tag="found", frozen=True):
-    """Retainer: for each item of `Ask`, in order, the JSON of what its sender is told; empty: nothing."""
+    """Retainer: one JSON result per item of `Ask`, in order; empty if nothing matched."""
 
     number: int
     answers: list[bytes]

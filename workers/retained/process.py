@@ -1,8 +1,7 @@
-"""The process that retains events: takes batches in, tells new subscriptions what they match.
+"""The retainer process: stores events and matches new subscriptions against them.
 
-Started by module name, when the first batch with an end of validity comes: ``python -m
-pubsub_cluster.workers.retained.process``. It sees no segment, and nobody's answer waits for it but those of
-new subscriptions. Questions are worked on in slices, in turn, between which batches are taken in.
+The coordinator starts it for the first batch with `valid_until`. It maps no shared memory, and only replies
+to new subscriptions wait for it. Queries run round-robin in time slices, with batches stored in between.
 """
 
 from __future__ import annotations
@@ -32,16 +31,16 @@ from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, matches_as_json
 
 HEARTBEAT_S = 1.0
-SLICE_S = 0.02  # of one question, before the next one has its turn
-ANSWER_S_MAX = 4.0  # of one question, from its arrival: nobody who makes thousands waits for longer
+SLICE_S = 0.02  # time slice per query
+ANSWER_S_MAX = 4.0  # deadline per query, from its arrival
 REPLY_SIZE_BYTES_MAX = 1 << 20
-"""Events told in one reply; those of its later subscriptions are only counted when it is full."""
+"""The most event bytes in one reply. Further matches are only counted."""
 log = logging.getLogger("pubsub_cluster.retainer")
 
 
 @dataclass(slots=True)
 class PendingQuery:
-    """An `Ask` that is worked on; at `until_s`, monotonic, what is left of it is answered as an error."""
+    """An `Ask` in progress. Items still open at the monotonic time `until_s` get an error."""
 
     asked: wire.Ask
     until_s: float
@@ -55,14 +54,7 @@ class PendingQuery:
 
 
 class QueryRunner:
-    """Answers questions from the retained events.
-
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    events : RetainedEvents
-    """
+    """Runs queries against the retained events."""
 
     def __init__(self, schema: Schema, limits: Limits, events: RetainedEvents) -> None:
         self._schema, self._limits = schema, limits
@@ -70,7 +62,7 @@ class QueryRunner:
         self._events = events
 
     def work(self, query: PendingQuery, until_s: float) -> None:
-        """Answer items of a question, at least one, until the time is over."""
+        """Answer at least one item of a query, and continue until `until_s`."""
         if time.monotonic() >= query.until_s and not query.is_done:
             late = orjson.dumps({"error": unanswered(f"more than {ANSWER_S_MAX:g} s of work").to_dict()})
             query.answers += [late] * (len(query.asked.items) - len(query.answers))
@@ -78,7 +70,7 @@ class QueryRunner:
             item = query.asked.items[len(query.answers)]
             try:
                 answer = self._answer(query, item)
-            except Exception as error:  # the subscription is made; its answer says what is missing
+            except Exception as error:  # the subscription exists, so report the failure in its reply
                 log.exception("retained events could not be looked at")
                 answer = orjson.dumps({"error": unanswered(repr(error)).to_dict()})
             query.answers.append(answer)
@@ -106,7 +98,7 @@ class QueryRunner:
 
 
 def unanswered(seen: str | None = None) -> ClusterError:
-    """Return the error of a subscription that is made, without an answer from the retained events."""
+    """Return the error for a subscription that was created but not matched against retained events."""
     return ClusterError(
         "the subscription was created, but retained events could not be searched",
         seen=seen,
@@ -115,13 +107,7 @@ def unanswered(seen: str | None = None) -> ClusterError:
 
 
 class RetainerLoop:
-    """One retaining process.
-
-    Parameters
-    ----------
-    endpoint : str
-        Where the coordinator listens for its processes.
-    """
+    """The retainer's event loop, connected to the coordinator at `endpoint`."""
 
     def __init__(self, endpoint: str) -> None:
         self._context = zmq.Context()
@@ -133,7 +119,7 @@ class RetainerLoop:
         self._heartbeat_at_s = 0.0
 
     def run(self) -> int:
-        """Serve until told to stop."""
+        """Serve until shutdown."""
         self._send(wire.RetainerHello(os.getpid()))
         while True:
             is_idle = not self._socket.poll(0 if self._queries else int(HEARTBEAT_S * 1_000))
@@ -147,7 +133,7 @@ class RetainerLoop:
 
     @fault_point("retainer.message")
     def _take(self, message: wire.ToRetainer) -> bool:
-        """Do what a message says, or put it in line; return False when it says to leave."""
+        """Handle or queue a message; return False on shutdown."""
         match message:
             case wire.RetainerSetup() as setup:
                 self._configure(setup)
@@ -202,13 +188,13 @@ class RetainerLoop:
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run the process until it is told to stop or its coordinator dies."""
+    """Run the retainer until shutdown or until the coordinator dies."""
     parser = argparse.ArgumentParser(prog="pubsub_cluster.workers.retained.process")
     parser.add_argument("--endpoint", required=True)
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
-    set_time_slice(DEFAULT_SLICE_US)  # its parent's are short
+    set_time_slice(DEFAULT_SLICE_US)  # do not inherit the coordinator's short time slice
     configure_logging("retainer")
     return RetainerLoop(options.endpoint).run()
 

@@ -1,7 +1,6 @@
-"""Which events of a block satisfy a normal form.
+"""Evaluates one expression over a block of retained events.
 
-The other way round than everywhere else: many events, one expression. A clause begins with the literal that
-is likely to let fewest events pass; each further one is asked of those that are left.
+A clause starts with the literal that is probably most selective, and tests each further one on the survivors.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ def _clause_events(block: Block, predicates: Sequence[Predicate], clause: Iterab
 
 
 def _expected(predicate: Predicate, negated: int) -> tuple[int, int]:
-    """Return where in its clause a literal comes: what lets few events pass first, what costs much last."""
+    """Return a literal's sort key: selective literals first, expensive ones last."""
     if predicate.kind is PredicateKind.RANGE:
         rank = 0 if predicate.lo is not None and predicate.lo == predicate.hi else 2
     elif predicate.kind is PredicateKind.SET:
@@ -202,7 +201,7 @@ def _members(predicate: Predicate, whole: Whole, part: npt.NDArray[np.float64] |
 
 
 def _compared(block: Block, predicate: Predicate, events: I8) -> Mask:
-    """Compare two attributes, event by event: rare, and asked last of all."""
+    """Compare two attributes event by event. This is slow, so it comes last in a clause."""
     names = [str(predicate.attribute), str(predicate.other)]
     values = {name: _values(block.columns.get(name, Column()), events) for name in names}
     none: tuple[Any, ...] = ()

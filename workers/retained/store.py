@@ -1,12 +1,11 @@
-"""Retained events: batches with an end of validity, within bounds, and what a subscription matches of them.
+"""A bounded store of events that remain valid for some time. It uses no clock or socket.
 
-Source: RR-4089, section 1: a publish/subscribe system "stores both valid subscriptions and valid events";
-when a new subscription comes in, it is evaluated against the valid events.
+RR-4089, section 1: a publish/subscribe system "stores both valid subscriptions and valid events", and
+evaluates each new subscription against the valid events.
 
-Batches wait as they come until something is asked, or until they are many; then they are joined to a *part*,
-which swallows the parts before it that are not much larger, up to `PART_EVENTS_MAX` events: so an event is
-copied a logarithmic number of times, and there are few parts. The dead events of a part go when they are more
-than half of it. No clock, no socket.
+Batches are buffered until a query arrives or the buffer fills, and then form a *part*. It is merged with
+earlier parts of similar size, up to `PART_EVENTS_MAX` events, so there are few parts and each event is copied
+a logarithmic number of times. A part is compacted once half of its events are gone.
 """
 
 from __future__ import annotations
@@ -35,12 +34,12 @@ WAITING_EVENTS_MAX = 4_096
 MERGE_FACTOR = 2
 HEAP_SIZE_MIN = 1_024
 VIEWS_EVENTS_MIN = 256
-BATCH_OVERHEAD_BYTES = 512  # of the objects that keep a batch, however small it is
+BATCH_OVERHEAD_BYTES = 512  # the Python objects of one batch
 
 
 @dataclass(slots=True, eq=False)
 class Batch:
-    """A batch with an end of validity.
+    """A retained batch.
 
     Attributes
     ----------
@@ -50,7 +49,7 @@ class Batch:
     valid_until : int
         Microseconds since the epoch.
     header, buffers
-        Its payload, as published; the buffers are let go when the batch is dead.
+        Its payload, as published; the buffers are released on expiry or eviction.
     event_idx : int32[k]
         The events that were not refused, ascending.
     size_bytes : int
@@ -59,7 +58,7 @@ class Batch:
         When it ends, by its validity or by its age.
     is_live : bool
     views : sequence, optional
-        Its columns, where it has many events: a subscription is told few of them.
+        Cached column views of a large batch, for extracting single events.
     """
 
     publisher: str
@@ -84,7 +83,7 @@ class RetainedMatch(NamedTuple):
 
 
 def matches_as_json(matches: Sequence[RetainedMatch]) -> list[bytes]:
-    """Return what a subscriber is told of each event, as JSON; events of one batch are read together."""
+    """Serialise matches for the subscriber, decoding the events of each batch together."""
     texts: list[bytes] = []
     for batch, some in itertools.groupby(matches, key=lambda one: one.batch):
         event_idxs = [one.event_idx for one in some]
@@ -141,7 +140,7 @@ class RetainedEvents:
 
     @property
     def counts(self) -> Counts:
-        """What is retained, and what became of the rest."""
+        """Retention statistics."""
         return Counts(self._events, self._size_bytes, self._retained, self._expired, self._dropped)
 
     def add(self, batch: Batch, now_us: int) -> None:
@@ -181,29 +180,16 @@ class RetainedEvents:
             self._join()
 
     def tick(self, now_us: int) -> None:
-        """Let go of what is not valid any more."""
+        """Drop expired events and compact the parts."""
         self._evict(now_us)
         self._compact()
 
     def matching(
         self, form: NormalForm, version: int, now_us: int, told_max: int
     ) -> tuple[int, list[RetainedMatch]]:
-        """Return how many retained events a subscription matches, and the newest of them.
+        """Return the number of matching events, and the newest `told_max` of them in acceptance order.
 
-        Parameters
-        ----------
-        form : NormalForm
-            Of the subscription.
-        version : int
-            That made it: it is told of events that were accepted before.
-        now_us : int
-            They are valid then.
-        told_max : int
-
-        Returns
-        -------
-        tuple of (int, list of RetainedMatch)
-            In the order of acceptance.
+        Only events that were accepted before `version` and are valid at `now_us` count.
         """
         self._join()
         count = 0
@@ -257,7 +243,7 @@ class RetainedEvents:
             self._dropped += len(batch.event_idx)
 
     def _join(self) -> None:
-        """Make a part of what waits; let it swallow the parts before it that are not much larger."""
+        """Turn the buffered batches into a part, merging earlier parts of similar size."""
         waiting, self._waiting, self._waiting_events = self._waiting, [], 0
         waiting = [entry for entry in waiting if entry[1].is_live]
         if not waiting:
@@ -277,7 +263,7 @@ class RetainedEvents:
         self._parts.append(_part(joined(blocks), batches))
 
     def _compact(self) -> None:
-        """Rewrite the parts that are dead by half, and forget those that are dead."""
+        """Drop empty parts and rewrite those that are at most half live."""
         kept: list[_Part] = []
         for part in self._parts:
             live = part.live_count

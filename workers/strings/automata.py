@@ -1,4 +1,4 @@
-"""Automata of needles for text predicates, ready for the kernels (`workers.kernels.strings.automaton`)."""
+"""Builds the Aho-Corasick automata that `workers.kernels.strings.automaton` runs."""
 
 from __future__ import annotations
 
@@ -22,25 +22,18 @@ FOLDED_MAX = 0x1F000
 """No code point from here on folds to another; `tests/workers/strings/test_texts.py` looks at all."""
 
 FILTERS_MAX = 256
-"""Automata beyond this many share a filter that never skips: it takes memory of its own."""
+"""To bound memory, further automata share one filter that skips nothing."""
 
 _LETTERS = [bytes([letter]) for letter in b"abcdefgqhiklmnozprstuvwjxy"]
 _CLASS_OF_REST = 30
 _ANY_FOURTH = 0xFF
 
 FILLED_SHARE = 0.3
-"""Of the places of a table of edges, at most."""
+"""The maximum load factor of an edge table."""
 
 
 class AutomatonNeedles(NamedTuple):
-    """Needles of one machine.
-
-    Attributes
-    ----------
-    is_folded : bool
-    outputs : dict of bytes to list of int
-        What each needle tells.
-    """
+    """The needles of one automaton, each with the outputs to report when it is found."""
 
     is_folded: bool
     outputs: dict[bytes, list[int]]
@@ -79,7 +72,7 @@ def _classes() -> U1:
 
 
 def build_automata(automata: Sequence[AutomatonNeedles]) -> kernels.Automata:
-    """Build the automata of all machines."""
+    """Build all automata into one set of arrays."""
     count = len(automata)
     needles = [needle for automaton in automata for needle in automaton.outputs]
     sizes = np.array([len(needle) for needle in needles], np.int64)
@@ -119,7 +112,7 @@ def build_automata(automata: Sequence[AutomatonNeedles]) -> kernels.Automata:
 
 
 def _edge_tables(needle_counts: I8) -> tuple[I8, U8]:
-    """Return where the table of each machine starts, and how far its hashes are shifted."""
+    """Return where the table of each automaton starts, and how far its hashes are shifted."""
     bits = np.ceil(np.log2(np.maximum(needle_counts / FILLED_SHARE, 4.0))).astype(np.int64)
     first = np.zeros(len(bits) + 1, np.int64)
     np.cumsum(np.int64(1) << bits, out=first[1:])
@@ -127,7 +120,7 @@ def _edge_tables(needle_counts: I8) -> tuple[I8, U8]:
 
 
 def _filters(automata: Sequence[AutomatonNeedles], counts: list[int]) -> tuple[I8, U1]:
-    """Return for each machine where its filter is, and the filters; the first lets everything pass."""
+    """Return for each automaton where its filter is, and the filters; the first lets everything pass."""
     own = np.argsort(-np.array(counts, np.int64), kind="stable")[:FILTERS_MAX]
     begins_at = np.zeros(len(automata), np.int64)
     begins_at[own] = np.arange(1, len(own) + 1) * kernels.FILTER_SIZE
@@ -147,5 +140,5 @@ def _filters(automata: Sequence[AutomatonNeedles], counts: list[int]) -> tuple[I
 
 
 def needle_stamps(automata: kernels.Automata) -> I8:
-    """Return the stamps of needles that none has been told."""
+    """Return cleared stamps, one per needle."""
     return np.zeros(len(automata.shorter), np.int64)

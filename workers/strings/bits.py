@@ -1,12 +1,9 @@
-"""Bits: the predicates that are no interval of labels, evaluated outside the matching kernels.
+"""Evaluates the predicates that labels cannot decide, giving one *bit* per predicate and event.
 
-The needles of all text predicates of an attribute (`language.strings.needles`) are searched in one pass over
-each text, and what is found is kept for the next time (`workers.strings.search`). Predicates on any attribute
-look at the texts of all attributes. A comparison of two attributes joins the entries of both on the event: it
-holds when some pair of values of one kind compares so; numbers compare by their keys, booleans for equality
-only.
+String predicates are searched together and cached (see `search`). A comparison of two attributes holds if any
+pair of their values of the same kind satisfies it; booleans support only equality and inequality.
 
-A predicate's bit is set for an event when some value satisfies it; a negated literal reads the complement.
+A bit is set if any value satisfies the predicate. A negated literal reads its complement.
 """
 
 from __future__ import annotations

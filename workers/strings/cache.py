@@ -1,4 +1,4 @@
-"""The texts seen before and their bits: a bounded table for the kernels, which starts anew when full."""
+"""A bounded cache from strings to the predicates that they satisfy. It is cleared when full."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pubsub_cluster.workers.kernels.strings import bits as kernels
 
 TEXTS_MAX = 1 << 17
 SIZE_BYTES_MAX = 12 << 20
-"""Texts kept, and bytes of them and of their bits: all attributes together."""
+"""Limits over all attributes: the number of strings, and the bytes of strings and bits."""
 
 _TEXTS_MIN = 1_024
 _HEAP_BYTES_MIN = 1 << 15
@@ -37,7 +37,7 @@ class TextCache:
         self.table = _empty(_TEXTS_MIN, _HEAP_BYTES_MIN, _BITS_MIN, 0)
 
     def keep(self, found: Mapping[tuple[int, bytes], list[int]]) -> None:
-        """Enter the bits of texts by group and text; more than fits is left out."""
+        """Cache bits by (group, string), unless they exceed the cache's limits by themselves."""
         texts = [text for _, text in found]
         heap = sum(map(len, texts))
         bit_count = sum(map(len, found.values()))
@@ -60,13 +60,13 @@ class TextCache:
         assert status == OK, "room was made before"
 
     def reserve(self, count: int, heap_bytes: int, bit_count: int) -> None:
-        """Make sure that so many more texts, bytes and bits fit; forget everything when that is too much."""
+        """Reserve space for more strings, bytes and bits, clearing the cache if a limit would be exceeded."""
         table = self.table
         texts_used, heap_used, stamp = table.state.tolist()
         bits_used = int(table.bit_start[texts_used])
         size_bytes = heap_used + heap_bytes + 4 * (bits_used + bit_count)
         if texts_used + count > TEXTS_MAX or size_bytes > SIZE_BYTES_MAX:
-            # The room stays: to grow into it again would copy everything several times.
+            # Keep the arrays: growing again would copy everything several times.
             texts_used = heap_used = bits_used = 0
             table.state[:2] = 0
             table.slot.fill(-1)
@@ -96,7 +96,7 @@ def _grown(size: int, wanted: int) -> int:
 
 
 def _empty(count: int, heap_bytes: int, bit_count: int, stamp: int) -> kernels.TextTable:
-    """Return a table with room for so many texts, bytes and bits."""
+    """Return an empty table with these capacities."""
     slots = 1 << (2 * count - 1).bit_length()
     return kernels.TextTable(
         slot=np.full(slots, -1, np.int32),

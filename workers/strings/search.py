@@ -1,9 +1,8 @@
-"""The text predicates of a set of subscriptions, searched together: by group, machine, and test.
+"""Evaluates all string predicates of a set of subscriptions together.
 
-A *group* is the predicates of one attribute, or those of any. Its needles that are folded make one machine,
-the others another. The kernel also confirms LIKE patterns. Whatever else needles cannot decide comes back
-as prompts and is tested here, once per distinct text of a batch; networks are looked up by the prefix of an
-address that is parsed once.
+A *group* is the predicates of one attribute, or of ANY ATTRIBUTE. It has one automaton for case-folded
+needles and one for exact ones. The kernel confirms LIKE candidates. Other candidates are tested here, once
+per distinct string of a batch. An IP address is parsed once and looked up by network prefix.
 """
 
 from __future__ import annotations
@@ -31,10 +30,10 @@ from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.like import encode_likes
 
 KEPT_BYTES_MAX = 512
-"""A longer text is searched again faster than it is looked up and kept."""
+"""Longer strings are faster to search again than to cache."""
 
 TESTED_KEPT_BYTES_MAX = 16_384
-"""The same, where tests are made one by one."""
+"""The same limit for strings that need individual tests."""
 
 _PAIRS_MIN = 4_096
 _find_bits = FixedSignature(kernels.find_bits)
@@ -53,7 +52,7 @@ class _Group:
         self.has_prompts = False
 
     def add(self, bit: int, predicate: Predicate) -> None:
-        """Take in a predicate."""
+        """Add a predicate."""
         if predicate.text_operator == "in_network":
             constant = predicate.constants[0][1]
             assert isinstance(constant, bytes)
@@ -70,7 +69,7 @@ class _Group:
             self.has_prompts |= not is_decided
 
     def asked(self) -> Iterator[int]:
-        """Give the bits whose predicates may have to be tested; some repeatedly."""
+        """Yield the bits that may need an individual test, possibly with duplicates."""
         yield from self.tested
         yield from (~bit for bit in self.always if bit < 0)
         for automaton in (self.folded, self.exact):
@@ -131,10 +130,9 @@ class Networks:
 
 
 def _address(text: str) -> tuple[int, int]:
-    """Return version and number of an address; version 0 for any other text.
+    """Return an address's IP version and value, or version 0 if the string is not an address.
 
-    The system's parser takes what `ipaddress` takes, but for the zone of an IPv6 address, in a tenth of the
-    time; logs are full of addresses.
+    `inet_pton` accepts what `ipaddress` does, except IPv6 zones, and is ten times as fast.
     """
     version, family = (6, socket.AF_INET6) if ":" in text else (4, socket.AF_INET)
     try:
@@ -165,7 +163,7 @@ class TextSearch:
         groups: dict[str | None, _Group] = {}
         for bit, predicate in predicates:
             groups.setdefault(predicate.attribute, _Group(predicate.attribute is None)).add(bit, predicate)
-        # What needles decide needs no test, and is most of what there is.
+        # Needles decide most predicates, so keep only those that need a test.
         asked = {bit for group in groups.values() for bit in group.asked()}
         self._predicates = {bit: predicate for bit, predicate in predicates if bit in asked}
         self._tests: dict[int, TextTest] = {}
@@ -255,7 +253,7 @@ class TextSearch:
         return np.concatenate((event, more[0])), np.concatenate((bit, more[1]))
 
     def _test(self, rows: TextRows, slow: tuple[I4, I4, I8], bit: I4) -> tuple[I4, I4]:
-        """Make the tests that were prompted, and those made on every text, once per distinct text."""
+        """Run the candidate and unconditional tests, once per distinct string."""
         data = rows.data.data
         found: dict[tuple[int, bytes], list[int]] = {}
         tested: dict[tuple[int, bytes], list[int]] = {}
@@ -290,7 +288,7 @@ class TextSearch:
 def _arrays_of(
     groups: Sequence[_Group], prompted: Mapping[int, Predicate]
 ) -> tuple[kernels.Groups, list[AutomatonNeedles]]:
-    """Return the groups for the kernel, and the machines that there are."""
+    """Return the groups as kernel arrays, and the needles of each non-empty automaton."""
     automata: list[AutomatonNeedles] = []
     automaton = np.full(2 * len(groups), kernels.NO_AUTOMATON, np.int32)
     for number, group in enumerate(groups):

@@ -1,12 +1,11 @@
-"""Matching against the delta: rows that no generation holds yet, as bitmaps over a block of events.
+"""Evaluates delta rows as bitmaps over a block of events.
 
-A predicate is a bitmap with one bit per event, filled from the events of the label slots that its intervals
-cover, so that cost follows hits; several values of an attribute need no care, because some value inside
-sets the bit. A literal is a bitmap or its complement, a row a postfix program over bitmap words. Results
-come as (event, row) pairs and are merged with those of the layout by counting.
+Each predicate has one bit per event. It is filled from the events listed under the label slots that the
+predicate covers, so the cost is proportional to the hits and multi-valued attributes need no special case. A
+row is a postfix program over bitmaps and their complements. The resulting (event, row) pairs are merged with
+the layout's matches by a counting sort.
 
-Predicate 0 of a part is constant true. Bits beyond the last event are garbage in complements and are never
-read.
+Predicate 0 is constant true. Bits past the last event are undefined and never read.
 """
 
 from __future__ import annotations
@@ -125,7 +124,7 @@ def match_rows(
     Returns
     -------
     tuple of (status, row, count)
-        OK, or OVERFLOW and the row of the part to go on from; and the pairs so far.
+        OK, or OVERFLOW and the row of the part to resume from; and the pairs so far.
     """
     start, code, catalogue_row = programs
     first, row_stop, event_count, first_event, count = bounds

@@ -1,7 +1,7 @@
-"""Matching the keyed half of the delta: an event's keys, the lists behind them, the clauses in those.
+"""Matches the keyed delta: looks up an event's keys and checks the clauses listed under them.
 
-Two events are on their way: while the lists of one are checked, those of the next have been asked for. Most
-clauses of a list are out at the intervals that stand in the list; only the others are looked up.
+Two events are in flight: the lists of the next one are prefetched while this one's are checked. The coarse
+intervals stored in a list reject most clauses without reading their literals.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ AHEAD_LINES = 16
 
 @leaf
 def is_full(span: Span, entry_attribute: I4, attribute_count: int) -> bool:
-    """Say whether the entries of `span` are one of each attribute."""
+    """Return whether `span` has exactly one value for every attribute."""
     if span.stop - span.first != attribute_count:
         return False
     differ = int64(0)
-    for attribute in range(attribute_count):  # without a way out, so that many are compared at a time
+    for attribute in range(attribute_count):  # no early exit, so that the loop is vectorised
         differ |= int64(entry_attribute[Index(span.first + attribute)]) ^ attribute
     return differ == 0
 
@@ -102,22 +102,22 @@ def clear_event(span: Span, entry_attribute: I4, base: int, facts: KeyedFacts) -
 
 @leaf
 def is_inside(interval: int, base: int, code_of: U1) -> bool:
-    """Say whether the code of the event is in an interval."""
+    """Return whether the code of the event is in an interval."""
     code = code_of[Index(base + (interval >> (2 * CODE_BITS)))]
-    # One comparison, of how far it is above the first code: which end fails would be unpredictable.
+    # One wrapping comparison covers both bounds; which one fails is unpredictable.
     return ((code - (interval >> CODE_BITS)) & ANY_CODE) <= (interval & ANY_CODE)
 
 
 @leaf
 def may_hold(interval: int, base: int, code_of: U1) -> bool:
-    """Say whether an interval may hold; there may be several values."""
+    """Like `is_inside`, but true for a multi-valued attribute."""
     code = code_of[Index(base + (interval >> (2 * CODE_BITS)))]
     return is_inside(interval, base, code_of) | (code == ANY_CODE)
 
 
 @routine
 def literals_hold(clause: int, tables: KeyedTables, base: int, facts: KeyedFacts, entry_label: I4) -> bool:
-    """Say whether all literals of a clause hold for the event in scratch, but for those of its key."""
+    """Return whether all literals of a clause, apart from its key, hold for the current event."""
     test, set_start, set_label = tables.predicate_test, tables.set_start, tables.set_label
     for place in range(tables.clause_start[clause], tables.clause_start[clause + 1]):
         literal = tables.literal[place]
@@ -139,12 +139,14 @@ def literals_hold(clause: int, tables: KeyedTables, base: int, facts: KeyedFacts
 def check_clause(
     entry: int, tables: KeyedTables, labels: EventLabels, scope: EventScope, out: tuple[I4, I4, int]
 ) -> int:
-    """Tell the row of the clause of an entry if it holds; as `check_list`."""
+    """Like `check_list`, for one entry."""
     base, facts, entry_label = labels
     event, row_stop, version, stamp, removed_version = scope
     out_event, out_row, count = out
     clause = int64(tables.entry_clause[entry])
-    if not literals_hold(clause, tables, base, facts, entry_label):  # as most: no word of a row is read
+    if not literals_hold(
+        clause, tables, base, facts, entry_label
+    ):  # usual, so test it before reading the row
         return count
     row = tables.clause_row[clause]
     if row >= row_stop or 0 < removed_version[row] <= version:
@@ -164,24 +166,9 @@ def check_clause(
 def check_list(
     clauses: ClauseList, tables: KeyedTables, labels: EventLabels, scope: EventScope, out: tuple[I4, I4, int]
 ) -> int:
-    """Tell the rows of a list whose clauses hold for an event with one value per attribute.
+    """Append the matches of a list to `out` = (events, rows, count), for a single-valued event.
 
-    Parameters
-    ----------
-    clauses : tuple of (int, int)
-        First entry, entries.
-    tables : KeyedTables
-    given : tuple
-        First item of the event's half, KeyedFacts, `entry_label`.
-    moment : tuple
-        Event, row to stop before, version, stamp, `removed_version`.
-    out : tuple
-        Event and row of the pairs, and how many there are.
-
-    Returns
-    -------
-    int
-        How many pairs there are; more than there is room for if not all could be told.
+    Returns the new count. If it exceeds the arrays' length, the excess pairs were not written.
     """
     base, facts, _ = labels
     out_event, out_row, count = out
@@ -190,7 +177,7 @@ def check_list(
     for first in range(clauses.first, end, KEPT_MAX):
         left = int64(0)
         for entry in range(first, min(first + KEPT_MAX, end)):
-            kept[Index(left)] = entry  # without a branch: that one passes is unpredictable
+            kept[Index(left)] = entry  # branch-free, because the outcome is unpredictable
             left += 1 if is_inside(int64(intervals[Index(ENTRY_WIDTH * entry)]), base, facts.code_of) else 0
         for number in range(left):
             passed = int64(kept[Index(number)])
@@ -201,7 +188,7 @@ def check_list(
 
 @leaf
 def find_list(first: int, second: int, tables: KeyedTables) -> ClauseList:
-    """Return first entry and number of entries of the list of two label slots; 0, 0 for none."""
+    """Return the clauses under the key of two label slots; empty if the key is absent."""
     found = tables.key[Index(find_key(key_of(first, second), tables.key) + 1)]
     if found < 0:
         return ClauseList(int64(0), int64(0))
@@ -210,7 +197,7 @@ def find_list(first: int, second: int, tables: KeyedTables) -> ClauseList:
 
 @leaf
 def queue_list(clauses: ClauseList, pending: I4, found: int, entry: U4) -> int:
-    """Ask for a list and put it where it waits; return how many wait."""
+    """Prefetch a non-empty list and append it to `pending`; return the new end."""
     if clauses.size > 0:
         pending[Index(2 * found)] = clauses.first
         pending[Index(2 * found + 1)] = clauses.size
@@ -230,24 +217,9 @@ def find_lists(
     half: tuple[int, KeyedFacts],
     offset: int,
 ) -> int:
-    """Find the lists of an event with one value per attribute and few keys, and ask for them.
+    """Queue the lists of a single-valued event in `facts.pending` from `offset` on; return their end.
 
-    Parameters
-    ----------
-    span : tuple of (int, int)
-        Its entries.
-    attributes : tuple of (int32[], int32[])
-        `key_attribute` and `entry_attribute`: the fewer of both are gone through.
-    access, tables : KeyedAccess, KeyedTables
-    half : tuple
-        First item of the event's half, KeyedFacts.
-    room : int
-        Where in `pending` its lists wait.
-
-    Returns
-    -------
-    int
-        End of those that wait.
+    The caller ensures that the event has at most `PENDING_MAX` keys.
     """
     base, facts = half
     label_start = access.label_start
@@ -287,7 +259,7 @@ def match_unpipelined(
     scope: EventScope,
     out: tuple[I4, I4, int],
 ) -> int:
-    """Find and check the lists of any event, one after the other; as `find_lists` and `check_list`."""
+    """Find and check lists one by one, for events with multiple values or many keys."""
     base, facts, entry_label = labels
     entry_attribute, _ = entries
     out_event, out_row, count = out
@@ -328,24 +300,13 @@ def match_keyed(
     removed_version: I8,
     out: tuple[I4, I4],
 ) -> tuple[int, int, int]:
-    """Match events against the clauses.
+    """Append the matching (event, row) pairs of a batch to `out`.
 
-    ===============  ======================================================================  ======
-    tables           KeyedTables; stamps are written                                         in/out
-    access           KeyedAccess                                                             in
-    key_attribute   int32[]: attributes that keys hang off, those that `access` marks       in
-    facts            KeyedFacts                                                              in/out
-    events           (entry_start int64[n+1], entry_attribute int32[], entry_label int32[])  in
-    bounds           (first event, row to stop before, version, stamp of event 0, pairs      in
-                     so far): rows removed at this version or before are not told
-    removed_version  int64[]                                                                 in
-    out              (event int32[], row int32[])                                            out
-    ===============  ======================================================================  ======
+    `key_attribute` lists the attributes that start a key, and `events` is (entry start, attribute, label).
+    `bounds` is (first event, row to stop before, version, stamp base, pairs already in `out`). Rows removed
+    by that version are skipped.
 
-    Returns
-    -------
-    tuple of (status, event, count)
-        OK, or OVERFLOW and the event to go on from with other stamps; and the pairs so far.
+    Returns (status, event, pair count). After OVERFLOW, resume from that event with fresh stamps.
     """
     first, row_stop, version, stamp, count = bounds
     entry_start, entry_attribute, entry_label = events

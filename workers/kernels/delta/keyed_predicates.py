@@ -1,8 +1,10 @@
-"""From a catalogue predicate to a test on labels of a generation that was built before the predicate came.
+"""Translates a catalogue predicate into a test on the labels of an older generation.
 
-A constant that the generation does not know lies between two that it knows, in a gap with others: no label
-tells it from them. So a predicate with such a constant has no test (`NO_TEST`), nor has one that needs
-bits, nor one by order where lookups give all gaps the same label (`kernels.encoding.lookup`, HASH).
+The result is `NO_TEST` if labels cannot decide the predicate:
+
+- It has a constant that the generation lacks, which shares a gap label with other values.
+- It is a string predicate or compares two attributes.
+- It is a range on an attribute whose gaps all share one label (HASH in `kernels.encoding.lookup`).
 """
 
 from __future__ import annotations
@@ -181,16 +183,9 @@ def write_test(
     to: int,
     tables: tuple[I8, I4, I4, I4],
 ) -> None:
-    """Write the test of a catalogue predicate as number `to` of the tests.
+    """Write a catalogue predicate as test number `to`.
 
-    Parameters
-    ----------
-    predicate : int
-    sources : tuple
-        PredicateSource, ConstantSource, LabelSource.
-    to : int
-    tables : tuple
-        `used`, `predicate_test`, `set_start` and `set_label` of KeyedTables; there is room for a set.
+    `tables` is `used`, `predicate_test`, `set_start` and `set_label` of `KeyedTables`, with space for a set.
     """
     predicates, constants, labels = sources
     used, test, set_start, set_label = tables

@@ -1,7 +1,4 @@
-"""Taking removed rows out of the keyed half of the delta: the others are copied, and their lists made anew.
-
-Rows have been numbered, tested and given their keys when they were added; a copy costs a fraction of that.
-"""
+"""Compacts the keyed delta by copying its live rows, which is much cheaper than adding them again."""
 
 from __future__ import annotations
 
@@ -52,7 +49,7 @@ def keep_clauses(old: KeyedTables, new: KeyedTables, moment: tuple[I8, int], num
 
 @leaf
 def keep_list(place: int, old: KeyedTables, new: KeyedTables, number: I4) -> None:
-    """Copy what is left of the list of the key at `place`, if anything, and the key with it."""
+    """Copy the key at `place` with its live clauses, if it has any."""
     first, count = old.key[place + 1] >> COUNT_BITS, old.key[place + 1] & COUNT_MASK
     begin = int64(new.used[ENTRIES])
     kept = int64(0)
@@ -65,7 +62,7 @@ def keep_list(place: int, old: KeyedTables, new: KeyedTables, number: I4) -> Non
     if kept == 0:
         return
     capacity = int64(LIST_CAPACITY_MIN)
-    while capacity < kept:  # a list is full when it has as many as a power of two (`keyed_rows.enter_clause`)
+    while capacity < kept:  # `keyed_rows.enter_clause` assumes a power of two
         capacity *= 2
     key = find_key(old.key[place], new.key)
     new.key[key], new.key[key + 1] = old.key[place], (begin << COUNT_BITS) + kept

@@ -1,8 +1,7 @@
-"""Adding catalogue rows to the keyed half of the delta, at a cost that follows their number alone.
+"""Adds catalogue rows to the keyed delta, in time proportional to their number.
 
-Each clause goes under the key that fewest events are expected to have: a pair of equalities whose attributes
-are a known pair, or one equality; an equality is taken to hold once in as many events as its attribute has
-labels. A row that keys cannot hold is named in `left`.
+Each clause is listed under its most selective key: one equality, or two on a chosen pair of attributes.
+Selectivity assumes uniformly distributed labels. Rows that cannot be keyed are returned in `left`.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ class RowSource(NamedTuple):
 
 @leaf
 def has_capacity(clause_count: int, tables: KeyedTables) -> bool:
-    """Say whether a row with so many clauses fits, whatever is in it."""
+    """Return whether any row with `clause_count` clauses is certain to fit."""
     used = tables.used
     predicates = used[PREDICATES] + ROW_LITERALS_MAX
     entries = used[ENTRIES] + clause_count * (2 * used[LONGEST] + LIST_CAPACITY_MIN)
@@ -107,14 +106,14 @@ def local_predicate(
 
 @leaf
 def is_point(literal: int, test: I4) -> bool:
-    """Say whether a literal is that an attribute has one label."""
+    """Return whether a literal is an equality with one label."""
     at = 4 * (literal >> 1)
     return (literal & 1) == 0 and test[at + 3] < 0 and test[at + 1] == test[at + 2]
 
 
 @leaf
 def share_of(literal: int, test: I4, label_start: I8) -> float:
-    """Return what share of events is taken to have a label of an interval's."""
+    """Estimate the fraction of events that satisfy an interval literal."""
     at = 4 * (literal >> 1)
     attribute = test[at]
     label_count = float64(label_start[attribute + 1] - label_start[attribute])
@@ -170,7 +169,7 @@ def slot_of(literal: int, test: I4, label_start: I8) -> int:
 
 @routine
 def narrowest(span: Span, but: int, tables: KeyedTables, label_start: I8) -> int:
-    """Return the interval of `span`, other than the literal `but`, that lets fewest events pass, or -1."""
+    """Return the most selective interval literal in `span` other than `but`, or -1."""
     first, stop = span
     test = tables.predicate_test
     best, found = float64(2.0), int64(-1)
@@ -186,10 +185,7 @@ def narrowest(span: Span, but: int, tables: KeyedTables, label_start: I8) -> int
 
 @leaf
 def interval_of(literal: int, test: I4, code_shift: U1) -> int:
-    """Return the interval of a literal, in codes; of -1 one that always holds.
-
-    So does one of an attribute whose number does not fit: its clauses are looked up.
-    """
+    """Pack a literal as a coarse interval. For -1, or an attribute that does not fit, it always holds."""
     attribute = int64(test[4 * (literal >> 1)]) if literal >= 0 else int64(ATTRIBUTES_MAX)
     if attribute >= ATTRIBUTES_MAX:
         return int64(ANY_CODE)
@@ -201,7 +197,7 @@ def interval_of(literal: int, test: I4, code_shift: U1) -> int:
 
 @leaf
 def move_entry(at: int, old: KeyedTables, to: int, new: KeyedTables) -> None:
-    """Write entry `at` of some tables to `to` of others, or of the same."""
+    """Copy entry `at` of `old` to entry `to` of `new`, which may be the same tables."""
     for number in range(ENTRY_WIDTH):
         new.entry[ENTRY_WIDTH * to + number] = old.entry[ENTRY_WIDTH * at + number]
     new.entry_clause[to] = old.entry_clause[at]
@@ -221,7 +217,7 @@ def enter_clause(
         used[LONGEST] = max(used[LONGEST], LIST_CAPACITY_MIN)
     first = int64(tables.key[at + 1]) >> COUNT_BITS
     count = int64(tables.key[at + 1]) - (first << COUNT_BITS)
-    if count >= LIST_CAPACITY_MIN and count & (count - 1) == 0:  # the room is the next power of two
+    if count >= LIST_CAPACITY_MIN and count & (count - 1) == 0:  # the capacity is the next power of two
         new = int64(used[ENTRIES])
         for number in range(count):
             move_entry(first + number, tables, new + number, tables)
@@ -285,7 +281,7 @@ def add_row(
     tables: KeyedTables,
     point_of: I4,
 ) -> bool:
-    """Add one row with the catalogue clauses of `clauses`; say whether keys can hold it."""
+    """Add a row with the given catalogue clauses; return False if it cannot be keyed."""
     used = tables.used
     first_clause, first_literal = used[CLAUSES], used[LITERALS]
     to = first_literal
@@ -348,7 +344,7 @@ def add_rows(
     Returns
     -------
     tuple of (status, row, count)
-        OK, or OVERFLOW and the row to go on from; and how many rows are in `left`.
+        OK, or OVERFLOW and the row to resume from; and how many rows are in `left`.
     """
     first, stop, shard_idx, shard_count, version = span
     left_count = int64(0)
@@ -388,7 +384,7 @@ def rehash_predicates(tables: KeyedTables) -> None:
 
 @kernel
 def rehash_keys(key: I8, tables: KeyedTables) -> None:
-    """Enter all keys of the smaller hash into that of `tables`, where all places are free."""
+    """Insert the keys of a smaller hash table into the empty one of `tables`."""
     for old in range(0, key.shape[0], KEY_WIDTH):
         if key[old + 1] >= 0:
             at = find_key(key[old], tables.key)

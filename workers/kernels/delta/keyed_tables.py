@@ -1,8 +1,8 @@
-"""What the keyed half of the delta is made of: named tuples of arrays, and where things stand in them.
+"""The data structures of the keyed delta.
 
-A *key* is two label slots (`CodeSpaces.label_start`) in one number: the labels of one or two equalities of a
-clause, which an event must have for the clause to hold. Each key has a list of the clauses behind it, side by
-side in `entry`. Everything but the lists is appended; a list that is full moves to twice its room.
+A *key* packs the label slots (`CodeSpaces.label_start`) of one or two equalities of a clause into an integer.
+Each key has a contiguous list of clauses in `entry`. A full list moves to a region of twice the capacity; all
+other arrays are append-only.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from pubsub_cluster.workers.kernels.tables import Index
 
 PREDICATES, SETS, SET_LABELS, CLAUSES, LITERALS, KEYS, ENTRIES, LONGEST, NEEDED = range(9)
 PRUNED, USED_SIZE = range(9, 11)
-"""PendingClusters of `KeyedTables.used`: how much of each array is in use, the room of the longest list, clauses of a
-row that found no room, and the last version at which a row that was left out was removed."""
+"""Indices into `KeyedTables.used`: the used length of each array, the largest list capacity, the clause count
+of the row that overflowed, and the latest removal version of an omitted row.
+"""
 
 ROW_CLAUSES_MAX = 16
 ROW_LITERALS_MAX = 64
@@ -25,24 +26,24 @@ SET_LABELS_MAX = 64
 """A row with more clauses or literals, or a larger set, is left to the bitmaps."""
 
 CODE_BITS = 8
-"""Of a *code*: a label without its lowest bits, as many as its attribute has too many."""
+"""A *code* is a label shifted right until it fits this many bits."""
 ANY_CODE = (1 << CODE_BITS) - 1
-"""The code of several values. A label may have it too, and is told from several by its label."""
+"""The code of a multi-valued attribute. A single value can have it too; the label distinguishes them."""
 ATTRIBUTES_MAX = 1 << 16
-"""Of an *interval*: an attribute, the first code that an event may have of it, how many more; in one number.
-
-With codes of 16 bits events would read twice as much memory, and be told from few clauses more."""
+"""An *interval* packs attribute, first code and width into 32 bits. Codes of 16 bits would double the memory
+read and reject few additional clauses.
+"""
 ENTRY_WIDTH = 2
-"""Intervals that an entry of a list has: most clauses are out at these."""
+"""Intervals per list entry. They reject most clauses."""
 KEPT_MAX = 64
-"""Entries of a list that are looked at together."""
+"""List entries filtered per pass."""
 KEY_WIDTH = 2
-"""Of a key's place: the key, and its list, first entry and entries in one number; -1 for a free place."""
+"""Items per hash slot: the key, and its list's first entry and size packed together (-1 if free)."""
 COUNT_BITS = 32
-"""Of a list's number: entries, below the first entry."""
+"""The low bits of a packed list, which hold its size."""
 COUNT_MASK = (1 << COUNT_BITS) - 1
 LIST_CAPACITY_MIN = 4
-"""Entries that a list has room for at first, a power of two; it moves each time when it is full."""
+"""The initial capacity of a list; a power of two."""
 
 ONE_LABEL = 0xFFFF_FFFF
 """Second slot of a key that is one equality."""
@@ -64,7 +65,7 @@ class KeyedTables(NamedTuple):
     clause_row: I4  # catalogue row
     clause_first: I4  # first clause of its row if that has several, else -1
     clause_start: I4  # [clauses + 1]: its literals
-    stamp: I8  # by first clause, the last event that was told the row
+    stamp: I8  # by first clause, the last event that matched the row
     literal: I4  # 2 * predicate + negated
     key: I8  # [KEY_WIDTH * keys], a power of two: hash of keys with their lists
     entry: U4  # [ENTRY_WIDTH * entries]: intervals
@@ -72,13 +73,13 @@ class KeyedTables(NamedTuple):
 
 
 class KeyedAccess(NamedTuple):
-    """Which keys an event has: pairs of attributes that hang off the first of them, and single attributes."""
+    """The keys to look up: attribute pairs, listed under their first attribute, and single attributes."""
 
     label_start: I8  # [A+1]
     pair_start: I4  # [A+1]
     pair_second: I4  # [pairs]
-    key_kinds: U1  # [A]: HUNG_*
-    code_shift: U1  # [A]: bits of a label that its code is without
+    key_kinds: U1  # [A]: HAS_PAIR_KEYS and HAS_SINGLE_KEYS
+    code_shift: U1  # [A]: right shift from label to code
 
 
 HAS_PAIR_KEYS, HAS_SINGLE_KEYS = 1, 2
@@ -86,7 +87,7 @@ HAS_PAIR_KEYS, HAS_SINGLE_KEYS = 1, 2
 
 
 class KeyedFacts(NamedTuple):
-    """The labels of two events, one with an even number and one with an odd one, half the array each.
+    """The labels of the two events in flight. Even and odd events use one half of each array.
 
     Between events all labels and codes are 0.
     """
@@ -138,7 +139,7 @@ def key_of(first: int, second: int) -> int:
 
 @leaf
 def find_key(key: int, keys: I8) -> int:
-    """Return where a key stands, or where it belongs: ``keys[at + 1]`` is its list, or -1."""
+    """Return the position of a key, or of the free slot for it. ``keys[at + 1]`` is its list or -1."""
     mask = keys.shape[0] // KEY_WIDTH - 1
     place = mix_key(key) & mask
     while keys[Index(KEY_WIDTH * place + 1)] >= 0 and keys[Index(KEY_WIDTH * place)] != key:

@@ -1,14 +1,10 @@
-"""Encoding a publisher's dense columns: from the bytes of a payload to labels, event by event.
+"""Encodes dense columns straight from a payload's bytes into event-major labels.
 
-All columns in one call: a call with its arrays costs as much as some thousand labels. Events go in blocks, so
-that a block's labels, which column after column writes with a stride, stay in the first-level cache.
+One call handles all columns, because a call costs as much as a few thousand labels. Events are processed in
+blocks, so that the strided output stays in the L1 cache. The next block is prefetched, since the hardware
+cannot predict one line from each of many columns.
 
-The payload is one array of bytes; a row of `columns` says where a column's parts lie in it. Integers of one,
-two or four bytes are not widened before: each is read with the bytes behind it, which are then shifted out,
-so that one loop does for all widths. So eight bytes more stand at the end of the payload.
-
-Numbers of a block are asked for while the block before it is read: another core has written them, and a block
-takes one line of each of many columns, which no hardware foresees.
+Integers of every width are read as eight bytes and shifted, so the payload needs eight bytes of padding.
 """
 
 from __future__ import annotations
@@ -48,7 +44,7 @@ def load_integer(data: U1, at: int, item: int) -> int:
 
 @leaf
 def prefetch_block(data: U1, columns: I8, first: int) -> None:
-    """Ask for the numbers of the block of events that begins with `first`."""
+    """Prefetch the fixed-width values of the block that starts at event `first`."""
     for at in range(columns.shape[0]):
         if columns[at, COLUMN_TYPE] != TEXTS:
             item = columns[at, COLUMN_ITEM]
@@ -76,7 +72,7 @@ def direct_labels(
     table = numbers.number_table[attribute]
     high = low + (numbers.number_table[attribute + 1] - table - 1)
     direct = numbers.direct_label
-    if item == 1 and low <= INT8_MIN and high >= INT8_MAX:  # nothing is beyond: half the time
+    if item == 1 and low <= INT8_MIN and high >= INT8_MAX:  # no clamping: twice as fast
         for place in range(first, stop, step):
             value = int64(int8(data[Index(at)]))
             label[Index(place)] = direct[Index(table - low + value)]
@@ -122,7 +118,7 @@ def column_labels(
 
 @leaf
 def drop_gaps(first: int, stop: int, columns: I8, to: int, entry_start: I8, out: tuple[I4, I4]) -> int:
-    """Close up the entries of the events `first` to `stop`, one per column from `to` on; return their end."""
+    """Remove missing values from the events [first, stop), whose entries start at `to`; return the end."""
     out_attribute, out_label = out
     at = to
     for event in range(first, stop):
@@ -186,7 +182,7 @@ def encode_columns(
 
 @kernel
 def has_nan(data: U1, columns: I8, event_count: int) -> bool:
-    """Say whether a float64 column of `columns`, as for `encode_columns`, has a value that is no number."""
+    """Return whether any float64 column contains NaN. `columns` is as for `encode_columns`."""
     found = False
     for at in range(columns.shape[0]):
         if columns[at, COLUMN_TYPE] == DOUBLES:

@@ -1,11 +1,10 @@
-"""From one value to its label, in the way that suits the attribute's constants.
+"""Looks up a value's label (`shm.index.code_space`) by one of three methods.
 
-- SEARCH: binary search among the constants; always right.
-- DIRECT: constants are integers close together: one read of a table by value.
-- HASH: no predicate of the attribute compares by order, so all values that are no constant may share one
-  gap label, the first; constants are found by hash and compared in full.
+- SEARCH: binary search among the attribute's constants. Always applicable.
+- DIRECT: a table indexed by value, for dense integer constants.
+- HASH: a hash table, for attributes without range predicates. All other values get the first gap label.
 
-Which way is taken is decided by `workers.encoding.lookups`; labels are those of `shm.index.code_space`.
+`workers.encoding.lookups` chooses the method.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ SEARCH, DIRECT, HASH = 0, 1, 2
 PREFIX_BYTES = 8
 NO_CONSTANT = -1
 INT8_MIN, INT8_MAX = -128, 127
-"""Where a DIRECT table has all integers of one byte, these need no look at its bounds."""
+"""A DIRECT table that covers this range needs no clamping for one-byte integers."""
 SIZE_SHIFT = 32
 CONSTANT_MASK = (1 << SIZE_SHIFT) - 1
 _PART_SCALE = 2.0**53
@@ -67,7 +66,7 @@ class TextLookup(NamedTuple):
 
 
 class Lookup(NamedTuple):
-    """Both."""
+    """The lookup tables for numbers and strings."""
 
     numbers: NumberLookup
     texts: TextLookup

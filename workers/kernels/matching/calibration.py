@@ -1,8 +1,7 @@
-"""Kernels that are only timed: the steps of matching one by one, on arrays too large for the caches.
+"""Microbenchmarks of the individual matching steps, on arrays too large for the caches.
 
-Each mirrors a stage of `probe` and `check`, so that the cost model's constants
-(`workers.calibration.measure`) are this machine's. They return what they found, so that no step is optimised
-away.
+Each mirrors a stage of `probe` or `check`, and `workers.calibration.measure` times it for the cost model.
+They return a count so that the compiler cannot remove the work.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from pubsub_cluster.workers.kernels.tables import Blobs, EventFacts, Survivors, 
 
 @kernel
 def skip_tables(digit: I4, way_count: int, table_part: I4, part_code: I4) -> int:
-    """Look at every table of every event and find that its second attribute is missing.
+    """Visit every table for every event, skipping it because its second attribute is missing.
 
     Parameters
     ----------
@@ -41,7 +40,7 @@ def skip_tables(digit: I4, way_count: int, table_part: I4, part_code: I4) -> int
 def probe_tables(
     digit: I4, way_count: int, table_part: I4, part_code: I4, multiplier: I8, area: I4, pending: I8
 ) -> int:
-    """Compute the key of every table, ask for its place, then read all places; none is taken.
+    """Compute and prefetch one key per table, then read the entries, all of which are empty.
 
     Parameters
     ----------
@@ -70,7 +69,7 @@ def probe_tables(
 
 @kernel
 def probe_cells(digit: I4, part_count: int, multiplier: I8, area: I4, key: I8) -> int:
-    """Compute the keys of all combinations of two neighbouring cells per part, ask for them, read them.
+    """Compute, prefetch and read the keys for all combinations of two adjacent cells per part.
 
     Parameters
     ----------
@@ -104,7 +103,7 @@ def probe_cells(digit: I4, part_count: int, multiplier: I8, area: I4, key: I8) -
 
 @kernel
 def visit_clusters(start: I8, blob: I4, flag: U1, group: int) -> int:
-    """Ask for `group` clusters, then read the header and the only literal of each.
+    """Prefetch `group` clusters at a time, then read the header and the only literal of each.
 
     Parameters
     ----------
@@ -153,16 +152,7 @@ def check_columns(column_count: int, blob: I4, flag: U1, survivor: I4) -> int:
 def check_sections(
     start: I8, group: int, blobs: Blobs, inputs: tuple[Tests, EventFacts, I4], kept: Survivors
 ) -> int:
-    """Ask for `group` sections, then check each of them; return how many entries hold.
-
-    Parameters
-    ----------
-    start : int64[n]
-        Words of their heads.
-    group : int
-    blobs, given, kept
-        As in `check.check_section`.
-    """
+    """Prefetch and check the sections at `start`, `group` at a time; return how many entries match."""
     found = 0
     for first in range(0, start.shape[0] - group + 1, group):
         for at in range(first, first + group):

@@ -1,12 +1,10 @@
-"""Checks: which entries of a section hold, given the event in scratch (`shm.index.blob` has the form).
+"""Checks the entries of a section against the current event. `shm.index.blob` defines the format.
 
-A flag literal is one byte load; an interval is compared with the attribute's label; anything else goes
-through `literal_holds`. Only survivors of a column look at the next one; targets are read for survivors
-alone. The columnar check is that of the papers' research report, section 2.2. Uniform columns are checked for
-all entries, many at a time (`uniform`).
+The check is columnar (RR-4089, section 2.2): only the survivors of one column are tested on the next. A flag
+literal costs one byte load, an interval is compared with the attribute's label, and other literals go through
+`literal_holds`. Uniform columns are vectorised (see `uniform`).
 
-An attribute with several values has `label_of` = SEVERAL; then a positive test holds when some label
-passes, and a negated literal when none does.
+For a multi-valued attribute (`SEVERAL`), a literal holds if any label passes, and a negated one if none does.
 """
 
 from __future__ import annotations
@@ -48,8 +46,8 @@ from pubsub_cluster.workers.kernels.tables import (
 
 @leaf
 def label_passes(label: int, test: I4, at: int, set_start: I4, set_label: I4) -> bool:
-    """Say whether one label passes the test at ``test[at:at + 4]``."""
-    # No branch on either end alone: which one fails is unpredictable, that one does is not.
+    """Return whether one label passes the test at ``test[at:at + 4]``."""
+    # One branch for both bounds: failing is predictable, but which bound fails is not.
     inside = (label >= test[at + 1]) & (label <= test[at + 2])
     reference = test[at + 3]
     if not inside or reference < 0:
@@ -69,7 +67,7 @@ def label_passes(label: int, test: I4, at: int, set_start: I4, set_label: I4) ->
 
 @leaf
 def literal_holds(literal: int, tests: Tests, facts: EventFacts, entry_label: I4) -> bool:
-    """Say whether a literal holds for the event in scratch."""
+    """Return whether a literal holds for the event in scratch."""
     if literal < facts.flag.shape[0]:
         return facts.flag[Index(literal)] != 0
     test = tests.predicate_test
@@ -87,7 +85,7 @@ def literal_holds(literal: int, tests: Tests, facts: EventFacts, entry_label: I4
 
 @leaf
 def inside(code: int, lo: int, hi: int, facts: EventFacts, entry_label: I4) -> bool:
-    """Say whether an interval holds; `code` is 2 * attribute + negated."""
+    """Return whether an interval holds; `code` is 2 * attribute + negated."""
     negated = (code & 1) == 1
     attribute = code >> 1
     label = facts.label_of[Index(attribute)]
@@ -101,7 +99,7 @@ def inside(code: int, lo: int, hi: int, facts: EventFacts, entry_label: I4) -> b
 def interval_holds(
     column: int, entry: int, is_narrow: bool, blobs: Blobs, facts: EventFacts, entry_label: I4
 ) -> bool:
-    """Say whether the interval of an entry holds, in the column at word `column` of the blob."""
+    """Return whether the interval of an entry holds, in the column at word `column` of the blob."""
     if is_narrow:
         half = Index(2 * column + 3 * entry)
         halves = blobs.half
@@ -109,7 +107,7 @@ def interval_holds(
         return inside(int64(code), int64(lo), int64(hi), facts, entry_label)
     at = Index(column + 3 * entry)
     words = blobs.word
-    # Words as they are: cast to int64, the whole kernel comes out a tenth slower, also where it checks none.
+    # Do not cast to int64: that makes the whole kernel 10 % slower, even when this line never runs.
     return inside(words[at], words[at + Index(1)], words[at + Index(2)], facts, entry_label)
 
 
@@ -121,7 +119,7 @@ def interval_words(entry_count: int, is_narrow: bool) -> int:
 
 @routine
 def digits_match(at: int, table: int, combination: int, blob: I4, parts: Parts, digits: Digits) -> bool:
-    """Say whether the digits at ``blob[at]`` are those of a table's combination, or -1: of any."""
+    """Return whether the digits at ``blob[at]`` match a combination of the event's; -1 accepts any."""
     rest = int64(combination)
     for part in range(parts.table_part[table], parts.table_part[table + 1]):
         code = parts.part_code[part]
@@ -156,18 +154,7 @@ def runs_hold(at: int, run_count: int, blob: I4, inputs: LiteralInputs, survivor
 
 @leaf
 def first_hold(shape: SectionShape, at: int, blobs: Blobs, inputs: LiteralInputs, survivor: I4) -> int:
-    """List the entries that pass the first column at ``blob[at]`` in `survivor`.
-
-    Parameters
-    ----------
-    shape : tuple of int
-        Entry count, flag, interval and test columns, whether intervals are narrow.
-
-    Returns
-    -------
-    int
-        How many pass; all without columns.
-    """
+    """Write the entries that pass the first column, if any, to `survivor`; return the count."""
     entry_count, flag_columns, interval_columns, test_columns, is_narrow = shape
     tests, facts, entry_label = inputs
     blob = blobs.word
@@ -230,21 +217,9 @@ def columns_hold(
 
 @leaf
 def check_section(start: int, blobs: Blobs, inputs: LiteralInputs, kept: Survivors) -> tuple[int, int]:
-    """Check a section of any shape; list the entries that hold in `survivor`.
+    """Check the section at word `start`, of any shape, and write its matches to `kept.survivor`.
 
-    Parameters
-    ----------
-    start : int
-        Word of its head.
-    blobs : Blobs
-    given : tuple
-        Tests, EventFacts, and the labels of the batch's entries.
-    kept : Survivors
-
-    Returns
-    -------
-    tuple of (int, int)
-        How many hold, and the word of the first target. Digits are not compared.
+    Returns their count and the position of the first target. Digits are not compared.
     """
     blob, survivor = blobs.word, kept.survivor
     head = blob[start]
@@ -295,9 +270,9 @@ def check_section(start: int, blobs: Blobs, inputs: LiteralInputs, kept: Survivo
 
 @leaf
 def check_flags(start: int, blob: I4, flag: U1, survivor: I4) -> tuple[int, int]:
-    """Check a section with flag columns and nothing else; as `check_section`.
+    """Like `check_section`, for a section that has only flag columns.
 
-    No branch on a flag: whether it holds is unpredictable, and a wrong guess costs as much as ten entries.
+    Branch-free, because flags are unpredictable and a misprediction costs as much as ten entries.
     """
     head = blob[Index(start)]
     n = head & ENTRY_MASK
@@ -327,7 +302,7 @@ def check_flags(start: int, blob: I4, flag: U1, survivor: I4) -> tuple[int, int]
 
 @routine
 def program_holds(program: int, programs: Programs, inputs: LiteralInputs) -> bool:
-    """Run a Boolean program: its literals say step by step where to go on (`tuner.model.programs`)."""
+    """Run a branching program, in which each literal selects the next step (`tuner.model.programs`)."""
     tests, facts, entry_label = inputs
     first = int64(programs.program_start[program])
     at = first

@@ -1,7 +1,7 @@
-"""Telling: the rows of the entries that hold go to the answer.
+"""Appends the rows of matching entries to the output.
 
-Small sections of common forms are checked and told in one, without a branch on their size. Entries that
-passed a front (`front`) are told once their own rows have been looked at.
+Small sections of common shapes are checked and emitted in one branch-free pass. Candidates that passed a
+block prefilter (see `prefilter`) are emitted later, after their exact check.
 """
 
 from __future__ import annotations
@@ -35,16 +35,9 @@ def emit_rows(
     stamp: int,
     out: tuple[I4, int],
 ) -> int:
-    """Append the rows of `found` survivors to `out` = (row int32[], count so far).
+    """Append the rows of `found` survivors to `out` = (rows, count), deduplicating and running programs.
 
-    `emitter` are `row_many`, `row_stamp`, Programs, `program_stamp`, and from which `row_many` on a
-    row is told once.
-
-    Returns
-    -------
-    int
-        The new count of rows; above the size of the array when they do not fit (those beyond are not
-        written).
+    Returns the new count. If it exceeds the array's length, the excess rows were not written.
     """
     out_row, count = out
     row_many, row_stamp, programs, program_stamp, once_from = emitter
@@ -70,7 +63,7 @@ def emit_rows(
 
 @leaf
 def emit_unique(found: int, targets: int, blob: I4, survivor: I4, out: tuple[I4, int]) -> int:
-    """Append the rows of `found` survivors, none of which can be told twice; as `emit_rows`."""
+    """Like `emit_rows`, for rows that need no deduplication."""
     out_row, count = out
     for at in range(min(found, out_row.shape[0] - count)):
         out_row[Index(count + at)] = blob[Index(targets + survivor[Index(at)])]
@@ -81,14 +74,10 @@ def emit_unique(found: int, targets: int, blob: I4, survivor: I4, out: tuple[I4,
 def emit_uniform(
     start: int, entry_count: int, label: int, blobs: Blobs, out: tuple[I4, int]
 ) -> tuple[int, int]:
-    """Append the rows of a small section with one uniform column whose attribute has one value.
+    """Check and emit a small section with one uniform column on a single-valued attribute.
 
-    There is room for all; what is written beyond the new count does not matter.
-
-    Returns
-    -------
-    tuple of (int, int)
-        The new count, and the word of the first target.
+    `out` must have capacity for every entry, since items past the new count are overwritten. Returns the new
+    count and the position of the first target.
     """
     out_row, count = out
     code, common, data, targets = uniform_parts(start + 1, entry_count, blobs.word)
@@ -115,16 +104,9 @@ def emit_uniform(
 def emit_flags(
     start: int, shape: tuple[int, int], blob: I4, flag: U1, out: tuple[I4, int]
 ) -> tuple[int, int]:
-    """Append the rows of a section of at most four entries that has only flag columns; as `emit_uniform`.
+    """Like `emit_uniform`, for at most four entries with only flag columns. `shape` is (entries, columns).
 
-    How many entries there are is unpredictable, so four are looked at: the last one again instead of more.
-
-    Parameters
-    ----------
-    start : int
-        Word of the head.
-    shape : tuple of (int, int)
-        Entries, flag columns.
+    The entry count is unpredictable, so four entries are always read, repeating the last one if necessary.
     """
     entry_count, columns = shape
     out_row, count = out
@@ -168,10 +150,7 @@ def emit_column(start: int, entry_count: int, blob: I4, flag: U1, out: tuple[I4,
 def emit_columns(
     start: int, shape: tuple[int, int], blob: I4, flag: U1, survivor: I4, out: tuple[I4, int]
 ) -> tuple[int, int]:
-    """Append the rows of a section with two flag columns or more; as `emit_flags`.
-
-    Only survivors of a column look at the next one, and what passes the last one is told at once.
-    """
+    """Like `emit_flags`, for any number of entries and at least two flag columns."""
     entry_count, columns = shape
     out_row, count = out
     at = start + 1
@@ -205,7 +184,7 @@ def emit_deferred(
     checking: tuple[Survivors, Prefilters],
     out: tuple[I4, int, int],
 ) -> int:
-    """Append the rows of `deferred` entries that passed a front, where their own rows hold; as `check_clusters`."""
+    """Check the `deferred` prefilter candidates exactly and emit the matches; return the new row count."""
     out_row, count, stamp = out
     kept, prefilters = checking
     _, facts, entry_label = inputs

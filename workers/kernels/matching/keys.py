@@ -1,4 +1,4 @@
-"""Keys: the numbers of all combinations of what an event has for the parts of a table (`probe`)."""
+"""Enumerates a table's keys for an event that has several digits for some part (see `probe`)."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def key_of_combination(table: int, combination: int, parts: Parts, digits: Digit
 
 @leaf
 def key_is_open(table: int, key: int, parts: Parts, attribute_point: I4, digits: Digits) -> bool:
-    """Say whether an exact key is one of the event's combinations."""
+    """Return whether an exact key is one of the event's combinations."""
     rest = int64(key)
     for part in range(parts.table_part[table + 1] - 1, parts.table_part[table] - 1, -1):
         multiplier = parts.part_multiplier[part]
@@ -83,19 +83,11 @@ def list_keys(
     digits: Digits,
     key: I8,
 ) -> tuple[int, int, int]:
-    """List keys of a table with more combinations than pending probes: one by one, or those that it has.
+    """List the next keys of a table that has more combinations than fit in the probe queue.
 
-    Parameters
-    ----------
-    table : int
-    span : tuple of (int, int, int)
-        How many combinations there are, where to go on, and how many keys there is room for.
-
-    Returns
-    -------
-    tuple of (int, int, int)
-        How many keys are in `key`, the number of the first combination (-1: places were gone through), and
-        where to go on; 0 when all have been listed.
+    Enumerates the combinations or scans the table, whichever is shorter. `span` is (combinations, resume
+    position, capacity of `key`). Returns the number of keys written, the first combination (-1 for a scan)
+    and the next resume position (0 when finished).
     """
     total, done, capacity = span
     by_place = total > areas.table_places[table]

@@ -1,13 +1,14 @@
-"""Matching against a layout: the hot loop of the project (the papers' second phase).
+"""Matches encoded events against a layout: the hot loop, and the second phase in the papers.
 
-Per event, over all its tables at once, so that independent accesses to memory wait together: its digits are
-written, the keys of all tables computed and their places asked for, the places read and the blob asked for
-(`probe`), then labels and flags are written and the sections checked (`check`). Sections of slots join at the
-end. Two events are on their way: between asking for the blob and checking, the keys of the next one are
-computed; its places arrive while this one is checked.
+Each stage runs over all tables of an event, so that independent cache misses overlap:
 
-Stamps tell what was done for this event: a row that can be reached more than once is told once, a program
-evaluated once.
+1. Write the event's digits (`scatter`).
+2. Compute the keys and prefetch their table entries (`probe`).
+3. Read the entries, add the clusters of slots, and prefetch all clusters (`probe`).
+4. Write labels and flags, check the clusters (`check`) and output the rows (`emit`).
+
+Two events are in flight: stages 1 and 2 of the next event run between stages 3 and 4 of this one. Per-event
+stamps ensure that a row is emitted, and a program evaluated, at most once.
 """
 
 from __future__ import annotations
@@ -92,17 +93,17 @@ from pubsub_cluster.workers.kernels.tables import (
 )
 
 ONE_UNIFORM = HEAD_ONCE | 1 << UNIFORM_SHIFT
-"""Head of a section with a uniform column and nothing else, but for its entry count and HEAD_MORE."""
+"""The head of a section with only one uniform column, ignoring its entry count and HEAD_MORE."""
 
 FEW_ENTRIES = 16
 
 AHEAD = 8
-"""How many places lie between one that is checked and one that the rest of a front is asked for."""
+"""The prefetch distance for prefilters, in clusters."""
 
 
 @leaf
 def is_closed(start: int, probe: int, blob: I4, parts: Parts, probes: Probes, digits: Digits) -> bool:
-    """Say whether the section at `start` is for other digits than those of the probe that led there."""
+    """Return whether a probe reached the section at `start` only through a key collision."""
     head = blob[start]
     if (head & HEAD_LABELS) == 0:
         return False
@@ -122,9 +123,9 @@ def check_clusters(
     checking: tuple[Survivors, Prefilters, bool],
     out: tuple[I4, int, int],
 ) -> int:
-    """Check all pending places of the blob; as `emit_rows`, `out` = (row, count so far, stamp).
+    """Check the pending clusters and emit their matches; return the new count, as `emit_rows` does.
 
-    `checking` are Survivors, Prefilters, and whether memory of fronts is asked for, beyond the first line.
+    `out` is (rows, count, the event's stamp).
     """
     kept, prefilters, prefetch_ahead = checking
     out_row, count, stamp = out
@@ -205,19 +206,7 @@ def begin_event(
     digits: Digits,
     cursor: I8,
 ) -> None:
-    """Write the digits of an event into scratch, and what else the cursor and `Scratch.event_points` tell of it.
-
-    Parameters
-    ----------
-    event : int
-    ahead : int
-        The event whose digits are there, -1 for none of this batch.
-    tables : tuple
-        Points, Slices, `part_codes`.
-    entries : tuple
-        `entry_start`, `entry_attribute` and `entry_label` of EventTables.
-    raised, digits, cursor : as in Scratch
-    """
+    """Replace the digits of event `ahead` (-1: unknown) with those of `event`, and reset the cursor."""
     points, slices, part_codes = tables
     clear_digits(ahead, entries, part_codes, digits.digit_of)
     turn = event & 1
@@ -233,11 +222,7 @@ def begin_event(
 def write_facts(
     event: int, pair: int, entries: EventEntries, bits: tuple[I8, I4], writer: FactWriter, facts: EventFacts
 ) -> None:
-    """Write flags of an event, and labels if need be (`pair` is PAIR_HOLDS), or clear them (PAIR_FAILS).
-
-    `writer` are `attribute_point`, FlagLists, `has_labels`, `Scratch.event_points`, `cursor`, `flag_pair`, and
-    (`has_fronts`, `label_shift`, Prefilters).
-    """
+    """Set an event's flags and labels if `pair` is PAIR_HOLDS, or clear them if it is PAIR_FAILS."""
     attribute_point, flags, has_labels, point_list, cursor, flag_pair, has_fronts, label_shift, prefilters = (
         writer
     )
@@ -260,7 +245,7 @@ def write_facts(
 
 @leaf
 def once_from_of(is_single: int, many_max: int) -> int:
-    """Return from which `row_many` on a row is told once; above all if no row needs it."""
+    """Return `Emitter.once_from` for an event; above MANY_CLAUSES if no row needs deduplication."""
     once_from = MANY_CLAUSES if is_single != 0 else MANY_KEYS
     return int64(once_from if many_max >= once_from else MANY_CLAUSES + 1)
 
@@ -274,23 +259,12 @@ def match_events(
     out_row: I4,
     out_start: I8,
 ) -> tuple[int, int]:
-    """Match events from `first_event` on against the layout.
+    """Match a batch, writing the layout rows of event e to ``out_row[out_start[e]:out_start[e + 1]]``.
 
-    ===========  ======================================================================  ======
-    tables       MatchTables                                                             in
-    events       EventTables                                                             in
-    scratch      Scratch                                                                 in/out
-    start        (first_event, stamp, ask, all_mine): stamps ``stamp + event`` were      in
-                 never used before; whether memory is asked for ahead; whether all
-                 partitions are this shard's
-    out_row      int32[], layout rows; event e fills out_start[e] .. out_start[e+1]      out
-    out_start    int64[n+1]; out_start[first_event] is set by the caller                 in/out
-    ===========  ======================================================================  ======
+    `start` is (first event, stamp base, whether to prefetch, whether this shard owns all partitions). The
+    stamps ``base + event`` must be unused, and the caller sets `out_start` for the first event.
 
-    Returns
-    -------
-    tuple of (status, int)
-        OK and the event count, or OVERFLOW and the event to go on from with a longer `out_row`.
+    Returns OK and the event count, or OVERFLOW and the event to resume from with a larger `out_row`.
     """
     first_event, stamp_base, use_prefetch, all_mine = start
     entries = EventEntries(events.entry_start, events.entry_attribute, events.entry_label)
@@ -321,7 +295,7 @@ def match_events(
     event, ahead, stop = int64(first_event), int64(-1), int64(events.entry_start.shape[0] - 1)
     probe_counts = int64(0), int64(0)
     is_probed = False
-    # A literal would be a type of its own, for which all that takes it would be compiled once more.
+    # Cast, so that Numba does not specialise callees on a literal type.
     tables_done = boolean(False)
     is_new = True
     while event < stop:
@@ -334,7 +308,7 @@ def match_events(
                 pending, done = collect_slots(
                     event, pending, slot_tables, events, cursor, clusters, owned, slot_options
                 )
-        # Keys of the next event are computed before this one is checked, unless its digits are needed still.
+        # Probe the next event before checking this one, unless this one's digits are still needed.
         target = event + 1 if is_checked and done else event
         is_probed = target < stop and (not is_checked or (done and tables.is_exact))
         if is_probed:

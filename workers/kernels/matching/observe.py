@@ -1,7 +1,6 @@
-"""What matching events takes, counted and not timed: keys probed, clusters met, candidates in them.
+"""Counts the work of matching: keys probed, clusters visited and candidates in them.
 
-The same first stages as `match` runs; nothing is checked but how long sections are. A worker runs this on a
-few events now and then, the benchmarks on many.
+Runs the probing stages of `match` but checks no entry. Workers sample a few events with it periodically.
 """
 
 from __future__ import annotations
@@ -81,7 +80,7 @@ def targets_of(start: int, blob: I4) -> int:
 
 @routine
 def candidates_at(start: int, blob: I4) -> int:
-    """Return the entries of a place of the blob, over all its sections."""
+    """Return the number of entries in all sections of a cluster."""
     total = int64(0)
     while True:
         head = blob[start]
@@ -109,7 +108,7 @@ def table_of_item(item: int, direct_area: I8, direct_table: I4) -> int:
 
 @leaf
 def count_clusters(line: int, first: int, stop: int, seen: tuple[PendingClusters, I4], work: I8) -> None:
-    """Add the pending places [first, stop) to line `line` of the counts."""
+    """Add the pending clusters [first, stop) to row `line` of `work`."""
     clusters, blob = seen
     for number in range(first, stop):
         work[line, PLACES] += 1
@@ -126,20 +125,12 @@ def observe_events(
     direct: tuple[I8, I4],
     work: I8,
 ) -> None:
-    """Add up what the first events of a batch take.
+    """Add the work for the first `stop` events to `work`.
 
-    ===========  ======================================================================  ======
-    tables       MatchTables                                                             in
-    events       EventTables                                                             in
-    scratch      Scratch                                                                 in/out
-    stop         int, events to look at                                                  in
-    all_mine     bool, whether all partitions are this shard's                           in
-    direct       (area int64[d], table int32[d]) of the direct tables, areas ascending   in
-    work         int64[T + 1, KINDS]: probes, places, candidates of each table, then     in/out
-                 of the slots
-    ===========  ======================================================================  ======
+    `work` has `KINDS` columns, a row per table and a last row for the slots. `direct` is (area, table) of the
+    direct tables, sorted by area.
     """
-    never = boolean(False)  # a literal would be a type of its own, as in `match_events`
+    never = boolean(False)  # not a literal type; see `match_events`
     options, lines = ProbeOptions(never, all_mine), PrefetchLines(never, never)
     slot_options = lines, all_mine
     direct_area, direct_table = direct
@@ -164,7 +155,7 @@ def observe_events(
             (direct_count, hash_count), tables_done = collect_probes(
                 event, entries, key_tables, probing, owned, options
             )
-            # One at a time, so that it is known which table a place belongs to.
+            # Resolve probes singly, to attribute each cluster to its table.
             for number in range(direct_count):
                 line = table_of_item(probes.direct_at[number], direct_area, direct_table)
                 work[line, PROBES] += 1

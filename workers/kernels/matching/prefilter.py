@@ -1,8 +1,7 @@
-"""Prefilters: which entries of a section may hold, eight at a time, before their rows are read
-(`shm.index.blob`).
+"""Block prefilters: reject eight entries at a time by coarse intervals (format: `shm.index.blob`).
 
-Few pass. Their rows lie elsewhere, so they are listed, their memory is asked for, and they are looked at
-together when all places have been seen: `Prefilters` is that list, and what an event's labels are compared by.
+The few candidates that pass have their exact intervals elsewhere in memory. Those are prefetched, and their
+check is deferred until the pending clusters have been scanned.
 """
 
 from __future__ import annotations
@@ -31,22 +30,22 @@ from pubsub_cluster.workers.kernels.tables import Blobs, EventFacts, Index, Pref
 row_words = leaf(form.row_words)
 
 DEFERRED_MAX = 256
-"""Entries on their way at a time; the list has room for those of the largest section beyond."""
+"""Candidates are checked once there are more than this. The list has spare capacity for one section."""
 
 PREFETCH_WORDS_MAX = 128
-"""Of a front at most: the machine itself asks for what is read in turn."""
+"""Beyond this, the hardware prefetcher follows the sequential reads."""
 
 ONES = uint64(form.FRONT_ONES)
 HALVES = uint64(form.FRONT_ONES * form.FRONT_HALF)
 ANY_LEAST, ANY_MOST = uint64(form.FRONT_ONES * (form.FRONT_HALF - 1)), HALVES
-"""What several values, or unknown ones, are compared by: an entry that exists passes."""
+"""The operands for a multi-valued attribute, with which every existing entry passes."""
 
 _CODE_BITS, _CODE_MASK = uint64(16), uint64(form.HALF_MAX)
 _NONE, _ONE, _SHIFT, _BYTES = uint64(0), uint64(1), uint64(7), uint64(255)
 
 
 def allocate_prefilters(attribute_count: int, section_max: int) -> Prefilters:
-    """Return memory for so many attributes and entries of a section, as between events."""
+    """Return cleared prefilter scratch for sections of up to `section_max` entries."""
     least, most = np.zeros(attribute_count, np.uint64), np.full(attribute_count, HALVES)
     deferred = DEFERRED_MAX + section_max
     return Prefilters(
@@ -58,7 +57,7 @@ def allocate_prefilters(attribute_count: int, section_max: int) -> Prefilters:
 def write_prefilters(
     span: tuple[int, int], entry_attribute: I4, entry_label: I4, label_shift: U1, prefilters: Prefilters
 ) -> None:
-    """Write what the labels of the entries of `span` are compared by."""
+    """Set the prefilter operands from the event's entries in `span`."""
     first, stop = span
     previous = int32(-1)
     for entry in range(first, stop):
@@ -85,7 +84,7 @@ def clear_prefilters(span: tuple[int, int], entry_attribute: I4, prefilters: Pre
 
 @leaf
 def prefilter_offsets(start: int, head: int, blob: I4) -> PrefilterOffsets:
-    """Return the words of the front, of the first row and of the first target, and the words of a row."""
+    """Locate the parts of the prefiltered section at `start`."""
     entry_count = int64(head & ENTRY_MASK)
     words = row_words(int64((head >> INTERVAL_SHIFT) & INTERVAL_MASK))
     at = int64(start) + 1
@@ -98,7 +97,7 @@ def prefilter_offsets(start: int, head: int, blob: I4) -> PrefilterOffsets:
 
 @leaf
 def prefetch_prefilter(start: int, blob: I4) -> None:
-    """Ask for what follows the first line of a section: of a front all, up to a bound, else one line."""
+    """Prefetch the rest of a section's prefilter, or its second cache line if it has none."""
     head = blob[Index(start)]
     words = int64(2 * LINE_WORDS)
     if head < 0:
@@ -112,10 +111,7 @@ def prefetch_prefilter(start: int, blob: I4) -> None:
 def defer_candidates(
     parts: PrefilterOffsets, head: int, blobs: Blobs, prefilters: Prefilters, count: int
 ) -> int:
-    """Add the entries that pass a front to the `count` that are on their way; return how many there are.
-
-    `parts` are as in `prefilter_offsets`.
-    """
+    """Append the entries that pass a prefilter to the `count` deferred ones; return the new count."""
     at, rows, targets, words = parts
     entry = int64(0)
     for block in range(at >> 1, rows >> 1, FRONT_WORDS // 2):
@@ -146,7 +142,7 @@ def defer_candidates(
 def deferred_holds(
     number: int, blobs: Blobs, facts: EventFacts, entry_label: I4, prefilters: Prefilters
 ) -> bool:
-    """Say whether all intervals of a listed entry hold."""
+    """Return whether all intervals of a listed entry hold."""
     half = 2 * prefilters.row_at[Index(number)]
     columns = int64((prefilters.head[Index(number)] >> INTERVAL_SHIFT) & INTERVAL_MASK)
     for at in range(half, half + 3 * columns, 3):

@@ -1,13 +1,11 @@
-"""Probes: from an event's labels to the places of the blob that may hold its matches.
+"""Finds the clause clusters that may contain an event's matches.
 
-First `write_digits` has written what keys are made of into scratch. Then the tables that hang off its
-attributes are probed (`collect_probes`): keys are computed and their places asked for, then read
-(`resolve_probes`), and the blob is asked for. Clusters of slots join there (`collect_slots`). Each of these
-stops when the pending lists are full and goes on from `Scratch.cursor`, so that a few kilobytes of scratch do
-for any event.
+`collect_probes` computes keys from the event's digits and prefetches their table entries. `resolve_probes`
+reads the entries and prefetches the clusters, and `collect_slots` adds those that need no key. Collection
+stops when a queue is full and resumes from `Scratch.cursor`, so a few kilobytes suffice for any event.
 
-Several values, and the two cells of one value, are *options*; a table is probed with every combination of
-its parts' options, or, where those outnumber its keys, its keys are gone through.
+A key part has several *options* if its attribute is multi-valued or its value lies in two cells. The table is
+then probed with every combination of options, or scanned if that is shorter.
 """
 
 from __future__ import annotations
@@ -53,7 +51,7 @@ partition_of = leaf(blob.partition_of)
 
 @leaf
 def prefix_of(table: int, parts: Parts, digit_of: I4) -> tuple[int, int]:
-    """Return the sum over all parts but the last, and `NO_DIGIT`, `SEVERAL_DIGITS` or 0 for one of each."""
+    """Return the key without its last part, and `NO_DIGIT`, `SEVERAL_DIGITS` or 0 (one digit per part)."""
     key = int64(0)
     state = int32(0)
     for part in range(parts.table_part[Index(table)], parts.table_part[Index(table + 1)] - 1):
@@ -68,9 +66,9 @@ def prefix_of(table: int, parts: Parts, digit_of: I4) -> tuple[int, int]:
 
 @leaf
 def is_owned(table: int, mixed: int, owned: U1) -> int:
-    """Return 1 where a key is of this shard, else 0: to count with.
+    """Return 1 if this shard owns a key, else 0.
 
-    A branch on it would be foretold wrongly half of the time, which takes longer than the probe.
+    Callers add the result instead of branching: a misprediction would cost more than the probe.
     """
     return int64(owned[Index(partition_of(table, mixed, owned.shape[0]))])
 
@@ -84,17 +82,9 @@ def add_probe(
     probes: Probes,
     options: ProbeOptions,
 ) -> tuple[int, int]:
-    """Add one probe to the pending ones unless it is of another shard.
+    """Queue `probe` = (table, mode, key, combination) if this shard owns it.
 
-    Parameters
-    ----------
-    probe : tuple of int
-        Table, its mode, key, combination.
-    counts : tuple of int
-        Pending direct and hash probes; the new ones are returned.
-    areas, mine, probes : Areas, MatchTables.partition_mine, Probes
-    how : tuple of bool
-        Whether memory is asked for ahead, whether all partitions are this shard's.
+    `counts` and the result are the numbers of pending (direct, hash) probes.
     """
     table, mode, key, combination = probe
     direct_count, hash_count = counts
@@ -125,7 +115,7 @@ def add_probe(
 def add_direct(
     table: int, found: int, count: int, areas: Areas, key: I8, probes: Probes, use_prefetch: bool
 ) -> int:
-    """Add the first keys of `key` to the `count` pending direct probes, whatever shard they are of."""
+    """Queue `found` keys as direct probes without checking ownership; return the new count."""
     area = areas.table_area[Index(table)]
     for number in range(found):
         at = area + key[Index(number)]
@@ -137,7 +127,7 @@ def add_direct(
 
 @leaf
 def is_missing(attribute: int, digit_of: I4) -> bool:
-    """Say whether an event has no digit of an attribute that tables hang off."""
+    """Return whether the event has no digit for an attribute."""
     code = 2 * attribute
     return (digit_of[Index(code)] & digit_of[Index(code + 1)]) == NO_DIGIT
 
@@ -152,19 +142,9 @@ def collect_combinations(
     owned: U1,
     options: ProbeOptions,
 ) -> tuple[tuple[int, int], int, bool]:
-    """Add the probes of a table of whose parts an event has several digits; as `collect_probes`.
+    """Queue the probes of a table with several options, skipping the first `done` combinations.
 
-    Parameters
-    ----------
-    table_mode, counts : tuple
-        The table and its mode; pending direct and hash probes.
-    done : int
-        Combinations of the table that have been added before.
-
-    Returns
-    -------
-    tuple of ((int, int), int, bool)
-        Pending probes; combinations added so far, 0 when that is all; whether there was room.
+    Returns the (direct, hash) counts, the resume position (0 when finished) and whether the queue had space.
     """
     table, mode = table_mode
     direct_count, hash_count = counts
@@ -206,24 +186,9 @@ def collect_probes(
     owned: U1,
     options: ProbeOptions,
 ) -> tuple[tuple[int, int], bool]:
-    """Add probes of an event from `cursor` on until there are no more or no more room.
+    """Queue an event's probes from the cursor on, until all are queued or the queue is full.
 
-    Parameters
-    ----------
-    event : int
-    entries : tuple
-        `entry_start`, `entry_attribute` and `entry_label` of EventTables.
-    keyed : tuple
-        Parts, Areas, `attribute_table`, `table_attribute`, `attribute_point`.
-    probing : tuple
-        Digits, Probes, `key`, `cursor`, and whether all have been added before.
-    mine, how
-        As in `add_probe`.
-
-    Returns
-    -------
-    tuple of ((int, int), bool)
-        Pending direct and hash probes, and whether all have been added.
+    Returns the (direct, hash) counts and whether all are queued.
     """
     parts, areas, attribute_table, table_attribute, _ = key_tables
     digits, probes, _, cursor, is_done = probing
@@ -232,7 +197,7 @@ def collect_probes(
     done = int64(cursor[CURSOR_COMBINATION])
     direct_count = int64(0)
     hash_count = int64(0)
-    # Whichever is shorter: the attributes that tables hang off, or those of the event.
+    # Iterate over the attributes that have tables or over the event's, whichever are fewer.
     first_entry = entry_start[event]
     count = int64(entry_start[event + 1] - first_entry)
     by_table = table_attribute.shape[0] <= count
@@ -279,7 +244,7 @@ def collect_probes(
                 cursor[CURSOR_COMBINATION] = done
                 return counts, False
             table += 1 if done == 0 else 0
-        # Other entries of the attribute find all its tables done.
+        # Further values of this attribute must not probe its tables again.
         start = max(start, stop)
     return (direct_count, hash_count), True
 
@@ -293,7 +258,7 @@ def add_blob(
     clusters: PendingClusters,
     use_prefetch: PrefetchLines,
 ) -> int:
-    """Add a place of the blob to the pending ones; `use_prefetch`: for its first line, and for the second one."""
+    """Queue and prefetch the cluster at `position`; return the new count."""
     clusters.blob_at[Index(count)] = position
     clusters.blob_probe[Index(count)] = probe
     if use_prefetch.first:
@@ -312,7 +277,7 @@ def resolve_probes(
     clusters: PendingClusters,
     use_prefetch: PrefetchLines,
 ) -> int:
-    """Read the places of pending probes, (direct, hash) of them; return how many lead into the blob."""
+    """Read the pending (direct, hash) probes and queue the clusters found; return their count."""
     direct_count, hash_count = counts
     count = int64(0)
     for probe in range(direct_count):
@@ -379,10 +344,7 @@ def collect_slots(
     owned: U1,
     options: tuple[PrefetchLines, bool],
 ) -> tuple[int, bool]:
-    """Add clusters of slots from `cursor` on to `count` pending places.
-
-    `slot_tables` are Slots, Points and the blob. Return (count, all added).
-    """
+    """Queue the clusters of an event's slots from the cursor on; return (new count, whether finished)."""
     slots, points, blob_words = slot_tables
     use_prefetch, all_mine = options
     slot_count = slots.access_start.shape[0] - 1

@@ -1,10 +1,7 @@
-"""What an event is, written into scratch: the digits of its part codes, then labels and flags.
+"""Scatters an event into scratch arrays indexed by attribute or predicate.
 
-Digits are what its keys are made of, labels and flags what residuals are decided by. They are written apart:
-the keys of an event are computed while the one before is checked.
-
-Several values, and the two cells of one value, are *options* of a part code, listed in
-`Digits.option_digit`.
+Digits form keys; labels and flags decide the residual predicates. They are written separately, because one
+event is probed while the previous one is still to be checked. A part's several digits are its *options*.
 """
 
 from __future__ import annotations
@@ -130,22 +127,9 @@ def write_digits(
     event_points: tuple[I4, int],
     digits: Digits,
 ) -> tuple[int, bool]:
-    """Write the digits of an event into scratch and list its points, for `raise_flags`.
+    """Write an event's digits, and list its points in `event_points` = (array, offset) for `flag_points`.
 
-    Parameters
-    ----------
-    event : int
-    points, slices : Points, Slices
-    entries : tuple
-        `entry_start`, `entry_attribute` and `entry_label` of EventTables.
-    raised : tuple of (int32[], int)
-        Where the points are listed, and from which item on.
-    digits : Digits
-
-    Returns
-    -------
-    tuple of (int, bool)
-        How many points there are, and whether no attribute has several values.
+    Returns the number of points and whether every attribute is single-valued.
     """
     entry_start, entry_attribute, entry_label = entries
     point_list, offset = event_points
@@ -168,7 +152,7 @@ def write_digits(
 
 @leaf
 def clear_digits(event: int, entries: EventEntries, part_codes: I4, digit_of: I4) -> None:
-    """Undo `write_digits` of an event, -1 for whatever is there, as far as keys are made of it."""
+    """Undo `write_digits` for the parts that keys use. An `event` of -1 clears all of them."""
     entry_start, entry_attribute, _ = entries
     if event < 0 or part_codes.shape[0] <= entry_start[event + 1] - entry_start[event]:
         for at in range(part_codes.shape[0]):
@@ -264,7 +248,7 @@ def option_count_of(code: int, digits: Digits) -> int:
 
 @leaf
 def has_option(code: int, digit: int, digits: Digits) -> bool:
-    """Say whether a digit is among those of a part code."""
+    """Return whether a digit is among those of a part code."""
     found = False
     for option in range(option_count_of(code, digits)):
         found |= option_of(code, int64(option), digits) == digit

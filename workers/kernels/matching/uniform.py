@@ -1,8 +1,7 @@
-"""Uniform columns: the intervals of many entries against one label (`shm.index.blob` has the form).
+"""Checks uniform columns, whose intervals are all on one attribute (format: `shm.index.blob`).
 
-Every entry has a byte in `Scratch.mark`, which a column leaves alone or clears: loops over neighbouring bytes
-that the compiler turns into vector instructions. They are functions of their own, called with the arrays
-that they need, so that each is compiled once.
+Each entry has a byte in `Survivors.mark`, which a failed column clears. The compiler turns these loops into
+SIMD instructions. They are separate functions so that each is compiled once.
 """
 
 from __future__ import annotations
@@ -25,12 +24,12 @@ from pubsub_cluster.workers.kernels.scalars import int64, uint32
 from pubsub_cluster.workers.kernels.tables import SEVERAL, Blobs, EventFacts, Index, Survivors
 
 WORDS_PREFETCHED, PREFETCH_WORDS_MAX = 32, 512
-"""Words of a section that were asked for before; and at most now."""
+"""The words of a section that probing has already prefetched, and the most to prefetch here."""
 
 
 @kernel
 def any_inside(lo: int, hi: int, first: int, stop: int, entry_label: I4) -> bool:
-    """Say whether one of the labels of entries [first, stop) is in an interval."""
+    """Return whether one of the labels of entries [first, stop) is in an interval."""
     found = False
     for entry in range(first, stop):
         found |= lo <= entry_label[entry] <= hi
@@ -39,7 +38,7 @@ def any_inside(lo: int, hi: int, first: int, stop: int, entry_label: I4) -> bool
 
 @kernel
 def mark_below(items: U1 | U2, first: int, bound: int, entry_count: int, mark: U1) -> None:
-    """Clear the marks of entries whose item is greater than `bound`, a number that items can have."""
+    """Clear the marks of entries whose item exceeds `bound`, which must fit the item type."""
     least = items.dtype.type(bound)
     for entry in range(entry_count):
         mark[Index(entry)] &= items[Index(first + entry)] <= least
@@ -47,7 +46,7 @@ def mark_below(items: U1 | U2, first: int, bound: int, entry_count: int, mark: U
 
 @kernel
 def count_below(items: U1 | U2, first: int, bound: int, entry_count: int) -> int:
-    """Count the items that are at most `bound`, a number that items can have."""
+    """Count the items that are at most `bound`, which must fit the item type."""
     least = items.dtype.type(bound)
     count = uint32(0)
     for entry in range(entry_count):
@@ -65,17 +64,10 @@ def mark_several(
     entry_label: I4,
     mark: U1,
 ) -> None:
-    """Clear the marks of entries whose interval has none of several labels.
+    """Clear the marks of entries whose interval contains no label of a multi-valued attribute.
 
-    Parameters
-    ----------
-    items : uint8[] or uint16[]
-    first : int
-    sides : tuple of (bool, bool, int, int, int)
-        Whether each entry has a first and a last label; the common one; the greatest number; numbers of
-        each sort.
-    several : tuple of (int, int)
-        First and last + 1 entry of the event.
+    `sides` is (has lower bounds, has upper bounds, common bound, largest item, items per side). `several` is
+    the range of the attribute's values in `entry_label`.
     """
     has_first, has_last, common, top, size = sides
     first_value, stop_value = several
@@ -88,7 +80,7 @@ def mark_several(
 
 @leaf
 def uniform_parts(at: int, entry_count: int, blob: I4) -> UniformColumn:
-    """Return code, common label, word of the data, and the word behind the column at ``blob[at]``."""
+    """Decode the header of the uniform column at ``blob[at]``."""
     code = blob[Index(at)]
     sides = ((code & COLUMN_FIRST) // COLUMN_FIRST) + ((code & COLUMN_LAST) // COLUMN_LAST)
     data = at + 1
@@ -102,7 +94,7 @@ def uniform_parts(at: int, entry_count: int, blob: I4) -> UniformColumn:
 
 @leaf
 def reach_of(parts: UniformColumn, entry_count: int, blobs: Blobs, facts: EventFacts) -> int:
-    """Return how many of the first entries may pass a column, which may be sorted; all others fail it."""
+    """Return how many leading entries can pass a column; all of them unless it is sorted."""
     code, _, data, _ = parts
     label = int64(facts.label_of[Index(code >> COLUMN_SHIFT)])
     if (code & COLUMN_SORTED) == 0 or label == SEVERAL:
@@ -159,17 +151,9 @@ def mark_uniform(
 def uniform_hold(
     at: int, shape: tuple[int, int], blobs: Blobs, facts: EventFacts, entry_label: I4, kept: Survivors
 ) -> tuple[int, int]:
-    """List the entries that pass the uniform columns at word `at` of the blob in `survivor`.
+    """Write the entries that pass the uniform columns at word `at` to `kept.survivor`.
 
-    Parameters
-    ----------
-    shape : tuple of (int, int)
-        Uniform columns, entries.
-
-    Returns
-    -------
-    tuple of (int, int)
-        How many pass, and the word behind the columns.
+    `shape` is (columns, entries). Returns the number of survivors and the position after the columns.
     """
     columns, entry_count = shape
     survivor, mark, mark_word = kept

@@ -1,9 +1,8 @@
-"""What a batch may see of its matches: rows that are live and valid for it, by handle.
+"""Filters matches down to the rows that are visible to a batch, and sorts them by handle.
 
-A layout holds rows that were removed since, the delta is as long as the catalogue was; neither knows the
-time. So after matching, rows that are removed at or before the batch's version, appended after its moment or
-outside their validity window are dropped, in place. Where an event has few, they are put in order here; many
-are left to NumPy, which is faster at that.
+Matching ignores time and may return removed rows. This step drops, in place, the rows that were removed by
+the batch's version, added after it, or are outside their validity window. Long lists are left for NumPy to
+sort, which is faster.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ def keep_visible(
     windows: tuple[I4, I8, I8],
     refused: I8,
 ) -> int:
-    """Keep the visible rows of each event; return how many events have too many to be in order.
+    """Keep the visible rows of each event; return the number of events left unsorted.
 
     Where there are at most `ORDERED_MAX` of them, they are put in the order of their handles.
 

@@ -1,8 +1,8 @@
-"""From decimal digits to the nearest double, in integer arithmetic: w * 10**q for w below 2**64.
+"""Converts w * 10**q, for w below 2**64, to the nearest double.
 
-Small cases are one exact multiplication or division; the others are Lemire's (Number parsing at a gigabyte
-per second, 2021) with a table of 128-bit powers of five. What is rare (subnormals, overflow, a product that
-does not settle the last bit) is left to the caller's slow way: `nearest_double` answers NaN.
+Small cases take one exact multiplication or division. The rest use a table of 128-bit powers of five (Lemire,
+"Number parsing at a gigabyte per second", 2021). Subnormals, overflow and ambiguous roundings return NaN and
+are left to Python.
 """
 
 from __future__ import annotations
@@ -66,13 +66,7 @@ def _leading_zeros(word: Word) -> int:
 
 @kernel
 def nearest_double(digits: Word, exponent: int) -> float:
-    """Return the double nearest to ``digits * 10**exponent``; NaN where the slow way must decide.
-
-    Parameters
-    ----------
-    digits : uint64
-    exponent : int
-    """
+    """Return the double nearest to ``digits * 10**exponent``, or NaN if the caller must convert it."""
     if digits == 0:
         return 0.0
     if digits <= uint64(1 << 53) and -22 <= exponent <= 22:

@@ -20,7 +20,7 @@ _TWO_63 = 2.0**63
 
 
 class Entries(NamedTuple):
-    """Values of a batch; room for m of them.
+    """The values of a batch, with capacity m.
 
     A boolean is 0 or 1 in `whole`; a text is ``data[whole:stop]``.
     """

@@ -1,8 +1,7 @@
-"""Lines that hold one of some literals, whatever the case of ASCII letters: every other place is looked at.
+"""Finds the lines that contain any of a set of literals, ignoring ASCII case.
 
-Of each literal two neighbouring *grams* of three bytes were chosen. Wherever the literal lies in a line, one
-of them begins at an even place, so grams at even places are looked up, and the literals of those that are
-known compared. Of a byte a gram has five bits, which cases of a letter share.
+Each literal is indexed by two adjacent trigrams. One of them must start at an even offset of the line, so
+only even offsets are looked up. A trigram keeps five bits per byte, which are the same for both cases.
 """
 
 from __future__ import annotations
@@ -51,16 +50,10 @@ def is_literal(data: U1, begin: int, end: int, at: int, gram: int, literals: Lit
 
 @kernel
 def mark_lines(data: U1, stop: I8, literals: Literals, mark: U1) -> None:
-    """Mark every line, of those that stop at `stop`, with 1 if it holds one of the literals, else 0.
+    """Set `mark` to 1 for each line that contains a literal, else 0.
 
-    Parameters
-    ----------
-    data : uint8[]
-        The lines, one after the other, and a byte.
-    stop : int64[m]
-    literals : Literals
-        Of three bytes or more each.
-    mark : uint8[m]
+    `data` is the concatenated lines and one byte of padding, and `stop` their ends. Literals have at least
+    three bytes.
     """
     begin = 0
     for line in range(len(stop)):

@@ -1,16 +1,13 @@
-"""Many needles in one pass over a text: automata of Aho and Corasick, several in one set of arrays.
+"""Aho-Corasick automata, stored together in one set of arrays.
 
-A *machine* is an automaton over the needles of one attribute, folded or exact; state m is the root of machine
-m. A needle's new states are numbered consecutively, so most edges lead to the next state and are stored as
-one byte. The others, at most one per needle, are in a hash table small enough for the processor's cache, and
-a mask per state saves most look-ups that would fail. Building takes time linear in the needles.
+Each automaton holds the case-folded or the exact needles of one attribute; state m is the root of automaton
+m. A needle's new states are numbered consecutively, so most edges lead to the next state and take one byte.
+The others, at most one per needle, are in a cache-sized hash table, and a mask per state avoids most failing
+lookups. Construction is linear in the size of the needles.
 
-In the root, where nothing has begun, the search skips ahead to the next four
-characters with which some needle may begin, by a table of classes of characters. A machine that folds does so
-character by character.
-
-A needle that was told for this text is known by its stamp, and so are then all shorter ones that end where it
-ends: however they overlap, a text takes time linear in its bytes and in what it is told.
+At the root, a table of character classes skips to the next four characters that can start a needle. Stamps
+mark the needles already reported for a string, and thereby their suffixes, so the search is linear in its
+input and output however the needles overlap.
 """
 
 from __future__ import annotations
@@ -46,7 +43,7 @@ _MASK_SHIFT, _MASK_BITS = 9, uint64(23)
 
 
 class Folding(NamedTuple):
-    """Folding of characters, and their classes."""
+    """Case-folding and character-class tables."""
 
     lower: U1  # [256], of bytes below 0x80
     class_of: U1  # [256]
@@ -55,27 +52,24 @@ class Folding(NamedTuple):
 
 
 class Automata(NamedTuple):
-    """M machines with S states and P needles."""
+    """M automata with S states and P needles in total."""
 
     edge: U8  # (state << 8 | byte) << 28 | target, or all ones
-    edge_first: I8  # [M+1], the table of a machine, a power of two of places
+    edge_first: I8  # [M+1], the table of an automaton, a power of two of places
     edge_shift: U8  # [M], 64 - log2 of its size
     exits: U4  # [S]
-    failure: I4  # [2S]: state to go on from; needle that ends here, by failures too, or -1
+    failure: I4  # [2S]: failure link; needle that ends here, by failures too, or -1
     shorter: I4  # [P], the next needle that ends where this one ends, or -1
-    begins_at: I8  # [M], the part of `begins` of a machine
+    begins_at: I8  # [M], the part of `begins` of an automaton
     begins: U1  # FILTER_SIZE each, by three classes: bits of classes & 7 that may come fourth
     folds: U1  # [M]
     output_start: I4  # [P+1]
-    output: I4  # what a needle tells
+    output: I4  # the outputs of each needle
 
 
 @leaf
 def edge_place(edge: U8, table: tuple[int, int, Word], state: int, byte: int) -> Word:
-    """Return the place of the edge from `state` by `byte`, or the free place where it would be.
-
-    `table` = (first place, last place, shift) of the machine.
-    """
+    """Return the hash slot of an edge, or the free slot for it. `table` comes from `table_of`."""
     first, last, shift = table
     key = (uint64(state) << _BYTE_BITS) | uint64(byte)
     at = Index(first) + Index((key * MIX_A) >> shift)
@@ -104,7 +98,7 @@ def next_state(edge: U8, exits: U4, table: tuple[int, int, Word], state: int, by
 
 @leaf
 def table_of(automaton: int, edge_first: I8, edge_shift: U8) -> tuple[int, int, Word]:
-    """Return (first place, last place, shift) of the edges of a machine."""
+    """Return (first slot, last slot, hash shift) of an automaton's edge table."""
     return edge_first[automaton], edge_first[automaton + 1] - 1, edge_shift[automaton]
 
 
@@ -112,21 +106,11 @@ def table_of(automaton: int, edge_first: I8, edge_shift: U8) -> tuple[int, int, 
 def grow_tries(
     needles: tuple[U1, I8, I4], edges: tuple[U8, I8, U8, U4], trie: tuple[I4, U1, I4, I4, I4]
 ) -> int:
-    """Enter needles into tries, one trie per machine.
+    """Insert the needles into one trie per automaton; return the number of states.
 
-    ========  ===============================================================================  ======
-    needles   (data uint8[], offset int64[P+1], machine int32[P]), distinct within a machine   in
-    edges     (edge, edge_first, edge_shift, exits) of Automata: empty tables with more        in/out
-              places than their machines have needles, and zeros
-    trie      (parent int32[S], byte uint8[S], depth int32[S], end int32[S], root int32[S])    out
-    ========  ===============================================================================  ======
-
-    `end` is the needle that ends in a state, or -1.
-
-    Returns
-    -------
-    int
-        The number of states.
+    `needles` is (data, offsets, automaton), distinct within an automaton. `edges` is the first four fields of
+    `Automata`, empty and with more slots than needles. `trie` receives, per state, (parent, byte, depth,
+    needle that ends here or -1, root).
     """
     data, offset, automaton = needles
     edge, edge_first, edge_shift, exits = edges
@@ -161,7 +145,7 @@ def grow_tries(
 def link_states(
     order: I4, trie: tuple[I4, U1, I4, I4, I4], edges: tuple[U8, I8, U8, U4], failure: I4, shorter: I4
 ) -> None:
-    """Set where each state fails to, and which needles end in it.
+    """Compute the failure links and the needles that end in each state.
 
     ========  =========================================================  ===
     order     int32[S], states by depth                                  in
@@ -233,15 +217,15 @@ def folded_char(data: U1, at: int, lead: int, folding: Folding) -> tuple[int, in
 
 @leaf
 def passes(mask: int, class_after: Word) -> bool:
-    """Say whether some needle that begins so may go on with a character of this class."""
+    """Return whether a prefix's mask allows a fourth character of this class."""
     return (int64(mask) >> (int64(class_after) & 7)) & 1 != 0
 
 
 @leaf
 def skip_ahead(data: U1, at: int, stop: int, base: int, begins: U1, class_of: U1) -> int:
-    """Return the next place from `at` on where a needle may begin; the last two bytes always are such.
+    """Return the next position from `at` where a needle may start. The last two bytes are never skipped.
 
-    Four places at a time: looking at them one after the other takes three times as long.
+    Testing four positions per iteration is three times as fast as testing one.
     """
     here, last, begin = Index(at), Index(stop), Index(base)
     if here + _TWO >= last:
@@ -285,21 +269,10 @@ def search_text(
     stamps: tuple[I8, int],
     out: tuple[I4, int],
 ) -> int:
-    """Append what the needles found in a text tell to `out` = (output int32[], count so far).
+    """Append the outputs of the needles found in `text` to `out` = (array, count); return the new count.
 
-    =========  ==============================================================================  ======
-    text       (data uint8[], start, stop), valid UTF-8                                        in
-    machine    int                                                                             in
-    machines   Automata                                                                        in
-    folding    Folding                                                                         in
-    stamps     (told int64[P], stamp): a needle with this stamp has been told                  in/out
-    out        with room for all outputs of the machine                                        out
-    =========  ==============================================================================  ======
-
-    Returns
-    -------
-    int
-        The new count.
+    `text` is (data, start, stop), valid UTF-8. `stamps` is (stamp per needle, this string's stamp). `out`
+    must have capacity for all outputs of the automaton.
     """
     data, start, stop = text
     needle_stamp, stamp = stamps

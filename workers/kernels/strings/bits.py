@@ -1,10 +1,8 @@
-"""Texts to the bits that they set: from a table of the texts seen before, else by one pass over the text.
+"""Finds the string predicates (*bits*) that each string satisfies, from a cache or by one search.
 
-Texts are compared in full: the hash only says where to look. What the needles of a text cannot decide alone
-is listed for the slow way, together with what they told.
-
-An *output* of a machine is a bit, or ``~bit`` where a predicate's own test has the last word. That of
-LIKE is made here (`like`).
+An automaton's *output* is a bit, or ``~bit`` for a candidate that needs confirmation. LIKE candidates are
+confirmed here (see `like`); strings with other candidates are listed for Python. The cache compares strings
+in full, so hash collisions are harmless.
 """
 
 from __future__ import annotations
@@ -40,14 +38,14 @@ class Groups(NamedTuple):
     always: I4  # outputs of every text
     is_slow: U1  # [G], whether some test is made on every text
     known_max: I8  # [G], size of the largest text that is looked up, -1 for none
-    kept_max: I8  # [G], size of the largest text that is kept when nothing was prompted
+    kept_max: I8  # [G], size of the largest text that is cached if it has no candidate
     output_max: I8  # [G]
-    like_start: I8  # by prompted bit: its pattern in `like`, or NO_PATTERN
+    like_start: I8  # by candidate bit: its pattern in `like`, or NO_PATTERN
     like: U1
 
 
 class TextTable(NamedTuple):
-    """Texts seen before, m at most, and the bits of each; a power of two of slots, at least 2m."""
+    """A cache of up to m strings and their bits. The slot count is a power of two, at least 2m."""
 
     slot: I4  # number of a text or -1
     group: I4  # [m]
@@ -84,7 +82,7 @@ def find_text(table: TextTable, text: tuple[U1, int, int], group: int, word: Wor
 
 @leaf
 def has_capacity(table: TextTable, size: int, bit_count: int) -> bool:
-    """Say whether one more text fits."""
+    """Return whether one more text fits."""
     count = table.state[TEXT_COUNT]
     return (
         count < table.word.shape[0]
@@ -102,7 +100,7 @@ def keep_text(
     word: Word,
     found: tuple[I4, int, int],
 ) -> None:
-    """Enter a text, for which there is room, in slot `place`, with `found` = (bit int32[], from, to)."""
+    """Cache a string, which must fit, in slot `place`. `found` is its bits as (array, start, stop)."""
     data, start, stop = text
     bit, first, last = found
     count, used = table.state[TEXT_COUNT], table.state[HEAP_USED]
@@ -123,19 +121,9 @@ def keep_text(
 
 @kernel
 def keep_texts(table: TextTable, texts: tuple[U1, I8, I4], bits: tuple[I4, I8], seed: Word) -> int:
-    """Enter texts that are not in the table.
+    """Cache `texts` = (data, offsets, groups) with `bits` = (bits, offsets), skipping known strings.
 
-    ========  ============================================================  ======
-    table     TextTable                                                     in/out
-    texts     (data uint8[], offset int64[k+1], group int32[k])             in
-    bits      (bit int32[], bit_offset int64[k+1])                          in
-    seed      uint64                                                        in
-    ========  ============================================================  ======
-
-    Returns
-    -------
-    int
-        OVERFLOW if there is no room, with some entered; else OK.
+    Returns OK, or OVERFLOW if only some of them fitted.
     """
     data, offset, group = texts
     bit, bit_offset = bits
@@ -162,30 +150,15 @@ def find_bits(
     out: tuple[I4, I4],
     slow: tuple[I8, I4, I4, I8],
 ) -> tuple[int, int, int, int, int]:
-    """Find the bits of the texts from a row on.
+    """Append an (event, bit) pair to `out` for each predicate that a string satisfies; duplicates may occur.
 
-    =========  ===============================================================================  ======
-    rows       (event int32[k], group int32[k] or NO_GROUP, start int64[k], stop int64[k],      in
-               data uint8[])
-    groups     Groups                                                                           in
-    machines   `automaton.Automata`                                                             in
-    folding    `automaton.Folding`                                                              in
-    table      TextTable                                                                        in/out
-    scalars    (first row, its turn, bits written, slow rows written, group of any attribute    in
-               or NO_GROUP, seed uint64)
-    out        (event int32[], bit int32[]): the bits, repeats possible                         out
-    slow       (told int64[P], row int32[2k], group int32[2k], span int64[4k]): stamps of       in/out
-               needles; rows for the slow way, whose outputs are those from `span` to `span` in
-               `out`
-    =========  ===============================================================================  ======
+    Each row has two *turns*: for its own attribute's predicates, then for ANY ATTRIBUTE. `scalars` is (first
+    row, its turn, pairs written, slow rows written, the ANY ATTRIBUTE group or NO_GROUP, hash seed). `slow`
+    is the needle stamps and then, for strings that Python must test, their row, group and range in `out`;
+    these need 2, 2 and 4 items per row.
 
-    Each row has two turns, as a text of its attribute and as one of any.
-
-    Returns
-    -------
-    tuple of (int, int, int, int, int)
-        Status; row and turn to go on with, bits and slow rows written. OVERFLOW: there is no room for the
-        outputs of the group of the row, or for one more text of its size in the table.
+    Returns a status and the first four `scalars` to resume with. OVERFLOW means that `out` or `table` is
+    full.
     """
     event, row_group, start, stop, data = rows
     first, turn, count, slow_count, any_group, seed = scalars
@@ -254,7 +227,7 @@ def find_bits(
 
 @kernel
 def arrange_bits(pairs: tuple[I4, I4], seen: I8, stamp: int, bit_start: I8, bit: I4) -> int:
-    """Sort bits by event and drop repeats, and the outputs that are no bits.
+    """Sort bits by event, dropping duplicates and unconfirmed candidates.
 
     =========  ==================================================================  ======
     pairs      (event int32[k], bit int32[k]); negative bits are left out          in
