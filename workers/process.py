@@ -23,7 +23,7 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--worker", type=int, required=True)
     parser.add_argument("--parent", type=int, required=True)
     parser.add_argument("--cpu", type=int, default=None)
-    parser.add_argument("--gently", action="store_true", help="others answer: get ready behind them")
+    parser.add_argument("--gently", action="store_true", help="start up at low CPU priority")
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
     pinned = pin_to(options.cpu)

@@ -86,14 +86,14 @@ class ColumnPlan:
             return
         if len(sizes) != len(self._size_of):
             raise ProtocolError(
-                "the batch has another number of buffers than its header says",
+                "the number of buffers does not match the batch header",
                 seen=len(sizes),
                 limit=len(self._size_of),
             )
         for (per_event, more), size in zip(self._size_of, sizes, strict=True):
             if per_event != _ANY_SIZE and size != per_event * event_count + more:
                 raise ProtocolError(
-                    "wrong size of a buffer, in bytes", seen=size, limit=per_event * event_count + more
+                    "wrong buffer size in bytes", seen=size, limit=per_event * event_count + more
                 )
         self._known = event_count, sizes
 

@@ -107,7 +107,7 @@ class FixedSignature:
             if not numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
                 self.call = self._code
         if numba.config.BOUNDSCHECK:  # type: ignore[attr-defined]
-            assert self._types == _types_of(arguments), "a kernel met other types than at its first call"
+            assert self._types == _types_of(arguments), "argument types differ from the first call"
         return self._code(*arguments)
 
     def _compile(self, arguments: tuple[Any, ...]) -> Callable[..., Any]:

@@ -71,7 +71,7 @@ class QueryRunner:
             try:
                 answer = self._answer(query, item)
             except Exception as error:  # the subscription exists, so report the failure in its reply
-                log.exception("retained events could not be looked at")
+                log.exception("retained events could not be searched")
                 answer = orjson.dumps({"error": unanswered(repr(error)).to_dict()})
             query.answers.append(answer)
             if time.monotonic() >= until_s:

@@ -57,7 +57,7 @@ class TextCache:
             (bit, frozen(bit_offset)),
             SEED,
         )
-        assert status == OK, "room was made before"
+        assert status == OK, "capacity was reserved"
 
     def reserve(self, count: int, heap_bytes: int, bit_count: int) -> None:
         """Reserve space for more strings, bytes and bits, clearing the cache if a limit would be exceeded."""
@@ -85,7 +85,7 @@ class TextCache:
             (table.bit[:bits_used], frozen(table.bit_start[: texts_used + 1])),
             SEED,
         )
-        assert status == OK, "a larger table has room"
+        assert status == OK, "the new table is larger"
         self.table = new
 
 
