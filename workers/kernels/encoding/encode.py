@@ -1,21 +1,29 @@
-"""Encoding: from values, column by column or entry by entry, to labels, event by event.
+"""Encodes values into event-major labels: the first phase in the papers.
 
-This is the first phase of the papers. `encode_*` find the labels of one attribute's rows and `arrange` brings
-all columns into event-major order by counting. `encode_entries` does both for entries that are event-major
-already; a publisher's dense columns have a kernel of their own (`kernels.encoding.columns`). Inputs are
-read-only contiguous arrays (`workers.kernels.inputs`), outputs are not.
+For values grouped by attribute, `encode_numbers`, `encode_texts` and `encode_booleans` look up the labels and
+`arrange` sorts them by event. `encode_entries` handles scanned rows, and `columns` dense columns. Inputs are
+read-only contiguous arrays (`workers.kernels.inputs`).
 """
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
-
+from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
-from pubsub_cluster.workers.kernels.encoding.lookup import number_label, text_label
+from pubsub_cluster.workers.kernels.encoding.lookup import (
+    Lookup,
+    NumberLookup,
+    TextLookup,
+    number_label,
+    text_label,
+)
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER
+from pubsub_cluster.workers.kernels.scalars import (
+    Word,
+    int32,
+    int64,
+    uint64,
+)
 from pubsub_cluster.workers.kernels.tables import Index
 
 # Gaps of Shell's sort (Ciura, extended): most events have few entries, but arrays may have a million.
@@ -24,7 +32,9 @@ _MASK_BITS = 64
 
 
 @kernel
-def encode_numbers(event: Any, keys: Any, numbers: Any, attribute: Any, at: Any, out: Any) -> Any:
+def encode_numbers(
+    event: I4, keys: tuple[I8, F8], numbers: NumberLookup, attribute: int, at: int, out: tuple[I4, I4]
+) -> int:
     """Find the labels of one attribute's numbers.
 
     ==========  ==================================================  ===
@@ -43,11 +53,11 @@ def encode_numbers(event: Any, keys: Any, numbers: Any, attribute: Any, at: Any,
     """
     whole, part = keys
     out_event, out_label = out
-    repeats = np.int64(0)
-    previous = np.int32(-1)
+    repeats = int64(0)
+    previous = int32(-1)
     for row in range(event.shape[0]):
         out_event[at + row] = event[row]
-        out_label[at + row] = number_label(numbers, np.int64(attribute), whole[row], part[row])
+        out_label[at + row] = number_label(numbers, int64(attribute), whole[row], part[row])
         if event[row] == previous:
             repeats += 1
         previous = event[row]
@@ -55,7 +65,9 @@ def encode_numbers(event: Any, keys: Any, numbers: Any, attribute: Any, at: Any,
 
 
 @kernel
-def encode_texts(event: Any, spans: Any, texts: Any, attribute: Any, at: Any, out: Any) -> Any:
+def encode_texts(
+    event: I4, spans: tuple[I8, I8, U1], texts: TextLookup, attribute: int, at: int, out: tuple[I4, I4]
+) -> int:
     """Find the labels of one attribute's texts; as `encode_numbers`, with
 
     ==========  ==================================================  ==
@@ -65,11 +77,11 @@ def encode_texts(event: Any, spans: Any, texts: Any, attribute: Any, at: Any, ou
     """
     start, end, data = spans
     out_event, out_label = out
-    repeats = np.int64(0)
-    previous = np.int32(-1)
+    repeats = int64(0)
+    previous = int32(-1)
     for row in range(event.shape[0]):
         out_event[at + row] = event[row]
-        out_label[at + row] = text_label(texts, np.int64(attribute), data, start[row], end[row])
+        out_label[at + row] = text_label(texts, int64(attribute), data, start[row], end[row])
         if event[row] == previous:
             repeats += 1
         previous = event[row]
@@ -77,11 +89,11 @@ def encode_texts(event: Any, spans: Any, texts: Any, attribute: Any, at: Any, ou
 
 
 @kernel
-def encode_booleans(event: Any, value: Any, at: Any, out: Any) -> Any:
+def encode_booleans(event: I4, value: U1, at: int, out: tuple[I4, I4]) -> int:
     """Find the labels of one attribute's booleans (`value` uint8[k]); as `encode_numbers`."""
     out_event, out_label = out
-    repeats = np.int64(0)
-    previous = np.int32(-1)
+    repeats = int64(0)
+    previous = int32(-1)
     for row in range(event.shape[0]):
         out_event[at + row] = event[row]
         out_label[at + row] = FALSE_LABEL + (1 if value[row] else 0)
@@ -92,7 +104,9 @@ def encode_booleans(event: Any, value: Any, at: Any, out: Any) -> Any:
 
 
 @kernel
-def arrange(segments: Any, rows: Any, entry_start: Any, entries: Any) -> None:
+def arrange(
+    segments: tuple[I4, I8, I8], rows: tuple[I4, I4], entry_start: I8, entries: tuple[I4, I4]
+) -> None:
     """Bring all columns into event-major order; an event's attributes come in the order of the segments.
 
     ============  ==============================================================================  ===
@@ -126,7 +140,7 @@ def arrange(segments: Any, rows: Any, entry_start: Any, entries: Any) -> None:
 
 
 @leaf
-def sort_event(attribute: Any, label: Any, first: Any, stop: Any) -> Any:
+def sort_event(attribute: I4, label: I4, first: int, stop: int) -> int:
     """Sort the entries [first, stop) by attribute and label, drop repeats; return the new stop."""
     at = first + 1
     while at < stop and (
@@ -134,7 +148,7 @@ def sort_event(attribute: Any, label: Any, first: Any, stop: Any) -> Any:
         or (attribute[at - 1] == attribute[at] and label[at - 1] < label[at])
     ):
         at += 1
-    if at >= stop:  # publishers keep to an order, which is mostly that of the catalogue
+    if at >= stop:  # usual: publishers tend to use the catalogue's attribute order
         return stop
     for gap in _GAPS:
         for at in range(first + gap, stop):
@@ -159,33 +173,38 @@ def sort_event(attribute: Any, label: Any, first: Any, stop: Any) -> Any:
 
 
 @leaf
-def _count_ones(word: Any) -> Any:
+def _count_ones(word: Word) -> int:
     """Return the number of set bits of a uint64 (population count)."""
-    pairs = np.uint64(0x3333333333333333)
-    word -= (word >> np.uint64(1)) & np.uint64(0x5555555555555555)
-    word = (word & pairs) + ((word >> np.uint64(2)) & pairs)
-    word = (word + (word >> np.uint64(4))) & np.uint64(0x0F0F0F0F0F0F0F0F)
-    return np.int64((word * np.uint64(0x0101010101010101)) >> np.uint64(56))
+    pairs = uint64(0x3333333333333333)
+    word -= (word >> uint64(1)) & uint64(0x5555555555555555)
+    word = (word & pairs) + ((word >> uint64(2)) & pairs)
+    word = (word + (word >> uint64(4))) & uint64(0x0F0F0F0F0F0F0F0F)
+    return int64((word * uint64(0x0101010101010101)) >> uint64(56))
 
 
 @leaf
-def _attribute_mask(name: Any, attribute_of: Any, first: Any, stop: Any) -> Any:
+def _attribute_mask(name: I4, attribute_of: I4, first: int, stop: int) -> Word:
     """Return the attributes of the entries [first, stop) as bits; 0 if one repeats or does not fit."""
-    mask = np.uint64(0)
+    mask = uint64(0)
     for at in range(first, stop):
         attribute = attribute_of[Index(name[Index(at)])]
         if attribute >= 0:
-            if attribute >= _MASK_BITS or (mask >> np.uint64(attribute)) & np.uint64(1):
-                return np.uint64(0)
-            mask |= np.uint64(1) << np.uint64(attribute)
+            if attribute >= _MASK_BITS or (mask >> uint64(attribute)) & uint64(1):
+                return uint64(0)
+            mask |= uint64(1) << uint64(attribute)
     return mask
 
 
 @kernel
 def encode_entries(
-    events: Any, values: Any, attribute_of: Any, lookup: Any, entry_start: Any, out: Any
-) -> Any:
-    """Find the labels of entries that stand event by event, and bring each event's into order.
+    events: tuple[I8, I8],
+    values: tuple[I4, I1, I8, F8, I8, U1],
+    attribute_of: I4,
+    lookup: Lookup,
+    entry_start: I8,
+    out: tuple[I4, I4],
+) -> None:
+    """Encode event-major entries, sorting each event's by attribute and label.
 
     ============  =====================================================================================  ===
     events        (first int64[n], stop int64[n]): entries of each event                                 in
@@ -193,13 +212,13 @@ def encode_entries(
     attribute_of  int32[names], -1 for names that no predicate mentions                                  in
     lookup        `lookup.Lookup`                                                                        in
     entry_start   int64[n+1]                                                                             out
-    out           (attribute int32[], label int32[]), room for all entries                               out
+    out           (attribute int32[], label int32[]), sized for all entries                              out
     ============  =====================================================================================  ===
     """
     first, stop = events
     name, kind, whole, part, text_stop, data = values
     out_attribute, out_label = out
-    to = np.int64(0)
+    to = int64(0)
     for event in range(first.shape[0]):
         entry_start[event] = start = to
         # An entry's sorted position is the number of lower bits in the mask, so most events need no sort.
@@ -209,14 +228,14 @@ def encode_entries(
             if attribute < 0:
                 continue
             if kind[at] == KIND_NUMBER:
-                label = number_label(lookup.numbers, np.int64(attribute), whole[at], part[at])
+                label = number_label(lookup.numbers, int64(attribute), whole[at], part[at])
             elif kind[at] == KIND_BOOLEAN:
-                label = np.int64(FALSE_LABEL + (1 if whole[at] else 0))
+                label = int64(FALSE_LABEL + (1 if whole[at] else 0))
             else:
-                label = text_label(lookup.texts, np.int64(attribute), data, whole[at], text_stop[at])
+                label = text_label(lookup.texts, int64(attribute), data, whole[at], text_stop[at])
             place = to
             if mask:
-                place = start + _count_ones(mask & ((np.uint64(1) << np.uint64(attribute)) - np.uint64(1)))
+                place = start + _count_ones(mask & ((uint64(1) << uint64(attribute)) - uint64(1)))
             out_attribute[Index(place)] = attribute
             out_label[Index(place)] = label
             to += 1
