@@ -29,10 +29,10 @@ def test_what_is_said_of_a_batch_and_when(monkeypatch: Any) -> None:
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
     monkeypatch.setattr(loop, "_send", said.append)
-    batch = SimpleNamespace(refused={}, event_count=1)
+    batch = SimpleNamespace(refused={}, event_count=1, fallback_count=0)
     result = MatchResult(np.array([0, 1]), np.array([7], np.int32), 0)
     engine = SimpleNamespace(
-        read=lambda header, buffers: batch,
+        read=lambda header, buffers, counts, catalogue: batch,
         match_batch=lambda *_: result,
         observe=lambda *_: Observation(1, np.zeros((1, 1), np.int64)),
     )
@@ -41,7 +41,9 @@ def test_what_is_said_of_a_batch_and_when(monkeypatch: Any) -> None:
         "setup": SETUP,
         "slab": SimpleNamespace(read=lambda chunk_idx: (said.append("reads"), [])),
         "engine": engine,
-        "catalogues": SimpleNamespace(of=lambda _: SimpleNamespace(name="c", visibility=visibility)),
+        "catalogues": SimpleNamespace(
+            of=lambda _: SimpleNamespace(name="c", reader=None, visibility=visibility)
+        ),
         "slots": SimpleNamespace(page_rows_max=8, page_events_max=8, write_page=lambda *_: None),
         "counters": SimpleNamespace(add=lambda *_: None, begin=lambda task_id: said.append(f"at {task_id}")),
     }
