@@ -244,6 +244,6 @@ def test_a_question_is_answered_in_slices_and_in_time() -> None:
     question = PendingQuery(wire.Ask(0, 50, 10, items), until_s=0.0)
     answering.work(question, until_s=1e12)
     assert question.is_done and all("error" in orjson.loads(answer) for answer in question.answers)
-    question = PendingQuery(wire.Ask(0, 50, 10, items[:1]), until_s=1e12, room_bytes=1)
+    question = PendingQuery(wire.Ask(0, 50, 10, items[:1]), until_s=1e12, bytes_left=1)
     answering.work(question, until_s=1e12)
     assert orjson.loads(question.answers[0]) == {"count": 1, "events": []}
