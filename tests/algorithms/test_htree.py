@@ -154,7 +154,7 @@ def placed(low: float, high: float, cells: int) -> tuple[int, int]:
 
 @given(numerator=st.integers(0, 64), width=st.integers(0, 64), cells=st.sampled_from([4, 8]))
 def test_cells_are_those_of_the_definition(numerator: int, width: int, cells: int) -> None:
-    """D-24 and D-25 to the letter, where no rounding is: on a lattice of 64ths, and c a power of two."""
+    """The paper's definitions, without rounding: on a lattice of 64ths, and c a power of two."""
     low, high = numerator / 64, min(1.0, (numerator + width) / 64)
     found = placed(low, high, cells)
     pieces = max(1, math.ceil((high - low) * cells))
@@ -166,7 +166,7 @@ def test_cells_are_those_of_the_definition(numerator: int, width: int, cells: in
 
 @given(at=st.lists(st.integers(-1, 64), min_size=3, max_size=3), cells=st.sampled_from([4, 5, 8]))
 def test_an_event_looks_at_the_buckets_of_its_cells(at: list[int], cells: int) -> None:
-    """Against D-24: one row for each bucket, all of which are compared."""
+    """Against the definition: one row for each bucket, all of which are compared."""
     plan = Plan(tuple(Axis(number, 0.0, 64.0) for number in range(3)), cells)
     core = HTreeCore(plan)
     core.lists.heads[:, 1] = 1

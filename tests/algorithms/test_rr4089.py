@@ -66,7 +66,7 @@ def clusterings(draw: st.DrawFn) -> Clusters:
 @settings(max_examples=200)
 @given(clusters=clusterings(), event=rows(5, st.integers(0, 2).map(float)), data=st.data())
 def test_all_lie_once_where_they_are_best_off(clusters: Clusters, event: Any, data: st.DataObject) -> None:
-    """D-02, D-03, D-06; equalities before all others (RR-15), candidates (RR-36), and again without some."""
+    """Equalities before all others (RR-15), candidates (RR-36), and again without some."""
     bound = clusters.store.bound
     parts = [equalities_and_others(clusters, number) for number in range(bound)]
     gone = data.draw(st.lists(st.integers(0, bound - 1), unique=True) if bound else st.just([]), "gone")
@@ -154,7 +154,7 @@ def test_all_loops_find_the_same(rest: int, size: int, columns: int, share: floa
 @settings(max_examples=50)
 @given(catalogue=catalogues(), values=rows(), hits=st.booleans())
 def test_counting_adds_a_hit_per_satisfied_predicate(catalogue: Any, values: Any, hits: bool) -> None:
-    """D-14, and room that runs out."""
+    """Also when capacity runs out."""
     core = Counting()
     core.build(conjunctions(catalogue))
     core._out = (np.zeros(1, np.int64), np.zeros(1, np.int64))
@@ -181,7 +181,7 @@ def test_room_runs_out(name: str) -> None:
 
 
 def test_static_takes_what_pays_and_fits() -> None:
-    """D-07, D-08: no table at too high a price, none beyond the space; else the best first."""
+    """No table at too high a price, none beyond the space; else the best first."""
     made = loads.part_of(w0(20_000), 0, 20_000)
     cores = [Static(), Static(Costs(hashing=1e9)), Static(space_max=0.0)]
     for core in cores:
@@ -194,7 +194,7 @@ def test_static_takes_what_pays_and_fits() -> None:
 
 
 def test_dynamic_makes_and_removes_tables() -> None:
-    """D-11 to D-13: made when a table has the power, kept while it has the benefit, removed below."""
+    """Made when a table has the power, kept while it has the benefit, removed below."""
     made = w0(3_000)
     core = Dynamic(Thresholds(0.01, 500.0, 2_000.0))
     core.insert(loads.part_of(made, 0, 1_999))

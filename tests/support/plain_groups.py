@@ -26,7 +26,7 @@ def waste_by_definition(group: Sequence[PlainCell]) -> Fraction:
 
 
 def waste_by_recursion(group: Sequence[PlainCell], as_printed: bool = False) -> Fraction:
-    """EW as cells join one after the other: D-21 corrected, or as the paper prints it."""
+    """EW as cells join one after the other: the corrected recursion, or as the paper prints it."""
     waste, weight, known = Fraction(0), group[0][0], group[0][1]
     for p, interested in group[1:]:
         new, missing = len(interested - known), len(known - interested)

@@ -146,7 +146,7 @@ def test_view_mandatory_and_multiple_win() -> None:
 
 
 def test_language_on_types_and_trees() -> None:
-    """`contains` on the event's types is equality with one of them, `under` is 'is a kind of' (D-29)."""
+    """`contains` on the event's types is equality with one of them, `under` is 'is a kind of'."""
     matcher = NaiveMatcher(FURNITURE)
     dining = 'event_type = "furniture" AND kind UNDER "dining"'
     matcher.subscribe("dining", parse_text(dining, FURNITURE))

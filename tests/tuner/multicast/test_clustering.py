@@ -42,7 +42,7 @@ def arrays_of(cells: list[PlainCell]) -> tuple[np.ndarray, np.ndarray]:
 
 @given(cells=cell_lists())
 def test_the_corrected_recursion_is_the_expected_waste(cells: list[PlainCell]) -> None:
-    """RIABOV-23, D-21; and so is the closed form that groups are judged by."""
+    """RIABOV-23; and so is the closed form that groups are judged by."""
     assert waste_by_recursion(cells) == waste_by_definition(cells)
     weight, bits = arrays_of(cells)
     size = np.bitwise_count(bits).sum(axis=1)
@@ -82,7 +82,7 @@ MEASURED = st.sampled_from(group_forming.MEASURES)
 def test_forgy_is_as_defined(
     cells: list[PlainCell], count: int, measure: Measure, renewal: Renewal, start: Start, passes_max: int
 ) -> None:
-    """D-20, RIABOV-21: passes until nothing moves, or up to a limit; 0: who joined whom before them."""
+    """RIABOV-21: passes until nothing moves, or up to a limit; 0: who joined whom before them."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(group_forming, "SEED_CELLS", 7)  # of up to 12: some are founders, some are not
         found = forgy(*arrays_of(cells), count, measure, renewal, start, passes_max)
@@ -137,7 +137,7 @@ def test_forgy_rests_in_a_local_optimum(cells: list[PlainCell], count: int) -> N
 
 @given(cells=cell_lists(), count=st.integers(1, 5))
 def test_forgy_from_pairs_is_no_worse_than_pairwise_grouping(cells: list[PlainCell], count: int) -> None:
-    """ADR 20: where all cells are founders, moves only lower what pairwise grouping wastes."""
+    """Where all cells are founders, moves only lower what pairwise grouping wastes."""
     weight, bits = arrays_of(cells)
 
     def total(group: np.ndarray) -> Fraction:

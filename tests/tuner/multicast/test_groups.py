@@ -135,7 +135,7 @@ def test_a_grid_that_cannot_be_is_refused() -> None:
     draw=st.data(),
 )
 def test_interests_of_rectangles_are_exact(rectangles: list[Any], draw: st.DataObject) -> None:
-    """D-19: l(g) has exactly the subscribers one of whose rectangles, open below, meets g."""
+    """l(g) has exactly the subscribers one of whose rectangles, open below, meets g."""
     negated = draw.draw(st.booleans(), "written with NOT")
     form = "NOT ({0} <= {1} OR {0} > {2})" if negated else "{0} > {1} AND {0} <= {2}"
     grid = SQUARE

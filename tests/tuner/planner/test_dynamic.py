@@ -271,7 +271,7 @@ def test_rp_counts_equal_tables_but_nobody_moves_to_one() -> None:
 
 
 def test_clusters_by_all_of_their_equalities_do_not_loop() -> None:
-    """D-10: BM stays positive where p = P(s), yet nothing can be gained."""
+    """BM stays positive where p = P(s), yet nothing can be gained."""
     books = make_books(2)
     dynamic = DynamicClustering(books, thresholds=Thresholds(0.1, 0.0, 1.0))
     insert(dynamic, [(atom(0, 0),)] * 40 + [()] * 5)
