@@ -21,8 +21,15 @@ SPLIT_IDS_MIN = 64  # fewer are faster to decode one by one
 _OFFSET, _HANDLE = np.dtype(np.int64), np.dtype(np.uint64)
 
 
+class _OffsetCache:
+    """A slot that is not a dataclass field, so it is not compared, copied or pickled."""
+
+    __slots__ = ("_offset_list",)
+    _offset_list: list[int]
+
+
 @dataclass(frozen=True, slots=True)
-class Matches:
+class Matches(_OffsetCache):
     """Matches of one batch.
 
     Attributes
@@ -74,8 +81,14 @@ class Matches:
         if self.ids is None:
             raise ValueError("this batch was published without ids; publish it with ids=True")
         offsets = self.offsets
-        if offsets is not None and 0 <= event_idx < self.event_count:  # called per event: no further call
-            return self.ids[offsets.item(event_idx) : offsets.item(event_idx + 1)]
+        if offsets is not None and 0 <= event_idx < self.event_count:
+            if not event_idx:  # a batch of one event needs no cache
+                return self.ids[offsets.item(0) : offsets.item(1)]
+            try:
+                bounds = self._offset_list  # indexing a list is several times faster than an array
+            except AttributeError:
+                object.__setattr__(self, "_offset_list", bounds := offsets.tolist())
+            return self.ids[bounds[event_idx] : bounds[event_idx + 1]]
         first, stop = self._bounds(event_idx)
         return self.ids[first:stop]
 

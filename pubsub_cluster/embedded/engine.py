@@ -11,7 +11,6 @@ from typing import Any, Self
 
 import orjson
 
-from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, subscription_from
 from pubsub_cluster.client.matches import Matches
@@ -20,6 +19,7 @@ from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import (
     Event,
+    batch_payload,
     change_items,
     chunks_of,
     document_of,
@@ -213,7 +213,7 @@ class Engine:
         ids : bool
             Return text ids too.
         """
-        table, payload = self._table, payload_of(batch)
+        table, payload = self._table, batch_payload(batch, self._table.limits)
         check_payload(payload.header, payload.buffers, table.limits)
         if at is not None:
             at = timestamp_of(at)

@@ -9,10 +9,12 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 import numpy as np
 
+from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
 from pubsub_cluster.coordinator.storage.clock import check_timestamp
 from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.language.limits import INT64_MAX, Limits
+from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.payload import document_from_dict
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Fields
@@ -20,6 +22,8 @@ from pubsub_cluster.protocol.messages import Fields
 Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str
 T = TypeVar("T")
 
+_IN_PLACE_BYTES_MIN = 1 << 15  # below this, the array operations cost more than they save
+_IN_PLACE_LINE_BYTES_MAX = 512  # the saving is per line, and the cost per byte
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _decode_item = msgspec.json.Decoder(ChangeItem).decode
 _decode_items = msgspec.json.Decoder(list[ChangeItem]).decode
@@ -43,6 +47,30 @@ def document_of(event: Event) -> tuple[str, bytes]:
         limit="a dict, or one JSON object as bytes or text",
         remedy="Use publish for a batch.",
     )
+
+
+def batch_payload(batch: Any, limits: Limits) -> Payload:
+    """Return the payload of a batch; regular NDJSON is split without copying its lines.
+
+    Those events keep their line ends. A client cannot do this, because a cluster passes events on.
+    """
+    if (
+        type(batch) is bytes
+        and _IN_PLACE_BYTES_MIN <= len(batch) <= limits.batch_size_bytes_max
+        and batch.startswith(b"{")
+        and b"\n" in batch[:_IN_PLACE_LINE_BYTES_MAX]
+    ):
+        data = np.frombuffer(batch, np.uint8)
+        breaks = np.flatnonzero(data[:-1] == ord("\n"))
+        is_regular = (data[breaks - 1] == ord("}")).all() and (data[breaks + 1] == ord("{")).all()
+        if is_regular and batch.endswith((b"}", b"}\n")):
+            offsets = np.concatenate(([0], breaks + 1, [len(batch)]), dtype="<i8")
+            payload = Payload(
+                {"format": "json", "event_count": len(breaks) + 1}, [offsets.tobytes(), batch], {}
+            )
+            if payload.size_bytes <= limits.batch_size_bytes_max:  # it may fit without the line ends
+                return payload
+    return payload_of(batch)
 
 
 def written_form(expression: Any) -> str | msgspec.Raw:

@@ -198,3 +198,15 @@ def test_limits_and_errors_are_exported() -> None:
     ]
     for kind in (Limits, *kinds):
         assert getattr(pubsub_cluster, kind.__name__) is kind and kind.__name__ in pubsub_cluster.__all__
+
+
+@pytest.mark.parametrize("end", ["", "\n", "\n\n", "\f"])
+@pytest.mark.parametrize("odd", ["{}", "{broken}", "", " ", "{}\r", "{}\f", "\f{}", "{", '{"a":"}'])
+def test_large_ndjson_reads_the_same_as_bytes_and_as_text(odd: str, end: str) -> None:
+    lines = [json.dumps({"a": number % 3, "pad": "x" * 400}) for number in range(100)]
+    text = "\n".join([*lines[:50], odd, *lines[50:]]) + end
+    engine = Engine()
+    engine.subscribe("a = 1", id="s")
+    found, expected = engine.publish(text.encode(), ids=True), engine.publish(text)
+    assert [found.ids_of(at) for at in range(len(found))] == [["s"] * count for count in expected.counts]
+    assert found.refused.keys() == expected.refused.keys() and found.match_count == 33
