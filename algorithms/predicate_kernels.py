@@ -46,7 +46,7 @@ def satisfied(index: PredicateArrays, row: F8, found: I4, counters: I8) -> int:
     row : float64[attributes]
         NaN: the event has no value there. Attributes beyond the slots are passed over.
     found : int32[...]
-        Ids (out), with room for all predicates.
+        Ids (out), large enough for all predicates.
     counters : int64[...]
         ``counters[0]`` grows by the constants that searching has looked at.
     """

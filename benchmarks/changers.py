@@ -51,7 +51,7 @@ def pool(workload: str, seed: int) -> Rules:
 
 
 def change(task: Changer, pipe: Any) -> None:
-    """Change the catalogue from the first word on the pipe to the next; then tell what was done."""
+    """Change the catalogue between two messages on the pipe, then report the changes made."""
     made = [item["expr"] for item in expressions(pool(task.workload, task.seed), 0, POOL)]
     with Client(task.data_dir, timeout_s=60.0) as client:
         while pipe.recv():

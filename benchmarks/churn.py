@@ -138,7 +138,7 @@ class Publisher:
         rate : float
             Batches per second.
         goes_on : callable
-            Tells whether another batch is to be sent.
+            Returns whether to send another batch.
         """
         waiting: deque[tuple[int, Any]] = deque()
         took_us: list[float] = []
@@ -342,7 +342,7 @@ def figures_of(found: dict[str, Any], workload: str, subscriptions: int) -> list
 
 
 def note(line: str) -> None:
-    """Tell about progress."""
+    """Report progress."""
     sys.stderr.write(line + "\n")
 
 

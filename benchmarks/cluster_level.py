@@ -33,7 +33,7 @@ from pubsub_cluster.shm.segments.owner import list_segments
 _PR_SET_TIMERSLACK, _PR_GET_TIMERSLACK = 29, 30
 SHM = Path("/dev/shm")
 IN_FLIGHT = 64
-"""Batches on their way: two tasks at each of two workers, of up to eight batches each, and as many again that
+"""Batches in flight: two tasks at each of two workers, of up to eight batches each, and as many again that
 are being written, answered or read meanwhile, so that groups are full."""
 SINGLES_IN_FLIGHT = 64
 SINGLE_RATE = 1_000
@@ -228,7 +228,7 @@ def rest(client: Any) -> None:
 
 
 def is_at_work(status: dict[str, Any]) -> bool:
-    """Tell whether a cluster builds a generation, leaves an epoch or writes a snapshot."""
+    """Return whether a layout build, catalogue compaction or snapshot is running."""
     durable, epochs = status["durable"], status["epochs"]
     return status["tuner"]["building"] is not None or durable["working_on"] is not None or epochs["busy"]
 
@@ -291,7 +291,7 @@ def punctual() -> Iterator[None]:
 def memory_bytes(cluster: Cluster) -> int:
     """Return what a cluster occupies: its processes' share of anonymous memory, and its segments once.
 
-    Pages of files (programs, libraries, the change table) are the system's page cache and are not counted. A
+    Pages of files (programs, libraries, the change log) are the system's page cache and are not counted. A
     segment that is unlinked and still mapped is.
     """
     return sum(memory_parts(cluster).values())

@@ -56,7 +56,7 @@ class Heard(NamedTuple):
         return found
 
     def told(self) -> NotificationBatch:
-        """Return it as a publication tells it, without the matches."""
+        """Return the (event, receiver) pairs as notifications, without match details."""
         event, number = np.nonzero(self.is_interested)
         return NotificationBatch(
             event,
@@ -161,7 +161,7 @@ class Account(NamedTuple):
 
 
 def account(told: NotificationBatch, members: Members, way: I4) -> Account:
-    """Return what the ways of ``told.events`` come to."""
+    """Return the delivery totals when each event takes its route in `way`."""
     chosen = told.of_entries(way)
     goes_with = members.holds(chosen, told.number)
     count = members.group_count
@@ -231,7 +231,7 @@ def offline(stock: Stock, rule: MulticastRule) -> list[Figure]:
 
 
 def in_a_cluster(stock: Stock) -> list[Figure]:
-    """Deliver in a cluster whose listeners are told by records."""
+    """Deliver in a cluster whose listeners receive multicast records."""
     expected = interested(stock, SAMPLE_EVENTS_MAX, CLUSTER_EVENTS).is_interested
     found = deliver(stock, [receiver_name(number) for number in range(stock.receivers)], expected)
     what = (

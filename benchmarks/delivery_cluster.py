@@ -27,7 +27,7 @@ PROCESSES = 2
 LOADED_TOGETHER = 5_000
 SAMPLED_TOGETHER = 128
 BATCH_EVENTS = 10
-"""Published together, when all have had those before: nothing is dropped for want of room."""
+"""Events per publish. Each publish waits for the previous deliveries, so no queue overflows."""
 WAIT_S_MAX = 120.0
 POLL_S, WAITING_S = 0.05, 0.005
 SETTLED_S = 4.0
@@ -40,7 +40,7 @@ class Delivered(NamedTuple):
     Attributes
     ----------
     notifications : int
-        Told to owners, by brute force and by the listeners' own count.
+        Notifications to owners, by brute force and by the listeners' own count.
     unicasts, records, receipts, wasted : int
         As the cluster counts them.
     threshold : float
@@ -82,7 +82,7 @@ def _checksum(event_index: int, owner: str) -> int:
 
 
 def receive(part: Part, pipe: Connection) -> None:
-    """Listen, and tell the number of notifications so far whenever the pipe asks, until it closes."""
+    """Listen, and report the number of notifications so far whenever the pipe asks, until it closes."""
     counts = [0, 0, 0]
 
     def take(notification: Notification) -> None:
@@ -226,7 +226,7 @@ def _publish(client: Client, stock: Stock, first: int, count: int, together: int
 
 
 def _publish_until_sampled(client: Client, stock: Stock) -> None:
-    """Let the tuner see the first events until its sample is full; nobody listens yet."""
+    """Let the tuner see the first events until its sample is full; there are no listeners yet."""
     end_s, first = time.monotonic() + WAIT_S_MAX, 0
     while client.status()["tuner"]["sampled_events"] <= SAMPLE_EVENTS_MAX - SAMPLED_TOGETHER:
         if time.monotonic() > end_s:

@@ -35,7 +35,7 @@ class Disk:
 
 
 def write(folder: str, every_s: float, pipe: Connection) -> None:
-    """Make a page durable every so often; tell what each took when asked to, leave when left alone."""
+    """Sync a page every `every_s`; report the durations on request and exit when the pipe closes."""
     set_time_slice(SHORT_SLICE_US)
     took_s: list[float] = []
     with contextlib.suppress(EOFError, BrokenPipeError), tempfile.TemporaryFile(dir=folder) as file:

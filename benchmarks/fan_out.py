@@ -34,7 +34,7 @@ PROCESSES = (2, 4)
 """One for each core of a small machine, and twice as many."""
 WARM_EVENTS = 10
 VICTIM_OWNERS = 10
-"""Few, so that what it costs to match and tell them is not what is measured."""
+"""Kept small, so that matching and notifying them does not dominate the measurement."""
 PAIRS, PAIR_EVENTS = 8, 150
 """Rounds without and with a stopped process, one after the other: 99th percentiles take many events."""
 WAIT_S_MAX = 30.0
@@ -175,7 +175,7 @@ class Bench:
         self._number = 0
 
     def round(self, way: str, events: int) -> Round:
-        """Let all but the last process listen by a way, or nobody."""
+        """Measure one round in delivery mode `way`; `NOBODY` runs it without listeners."""
         pipes = self._pipes if way != NOBODY else []
         self._listen(way, pipes)
         self._publish(WARM_EVENTS, pipes)
@@ -193,7 +193,7 @@ class Bench:
             found = self._publish(events, self._pipes)
         finally:
             os.kill(self._victim_pid, signal.SIGCONT)
-        self._publish(1, self._pipes)  # a gap is told with what comes after it
+        self._publish(1, self._pipes)  # the next notification reports the gap
         while answer(self._victim)[0] != self._number - 1:
             pass  # of an event before
         for pipe in self._pipes:

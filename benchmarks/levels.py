@@ -104,7 +104,7 @@ def load(rules: Rules, sample_events: Events | None, **build_options: Any) -> Lo
 
 
 def _rows_for(rules: Rules) -> int:
-    """Return the capacity in rows that has room for the literals and clauses too."""
+    """Return the row capacity that is large enough for the literals and clauses too."""
     literals = len(rules.literal) // CAPACITY_PER_ROW.literals
     clauses = (len(rules.start) - 1) // CAPACITY_PER_ROW.clauses
     return max(rules.size, literals + 1, clauses + 1)

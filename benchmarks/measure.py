@@ -52,7 +52,7 @@ class PeakMemory:
 
 
 def _status_bytes(name: str) -> int:
-    """Return a size that the kernel tells of this process."""
+    """Return a memory size of this process, as reported by Linux."""
     found = dict(line.split(":", 1) for line in _STATUS.read_text().splitlines())
     return int(found[name].split()[0]) << 10
 

@@ -43,7 +43,7 @@ SHAPE: dict[str, Any] = {"shards": 1, "replicas": 2, "retune_interval_s": RETUNE
 
 
 def write_changes(data_dir: Path, rules: Rules) -> None:
-    """Write a change table that makes all subscriptions."""
+    """Write a change log that creates all subscriptions."""
     store = ChangeLog(data_dir, "normal")
     store.start()
     try:
@@ -119,7 +119,7 @@ def measure(workload: str, subscriptions: int, seed: int = 1) -> dict[str, Any]:
 
 
 def note(line: str) -> None:
-    """Tell about progress."""
+    """Report progress."""
     sys.stderr.write(line + "\n")
 
 

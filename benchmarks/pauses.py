@@ -203,7 +203,7 @@ class _OperationWindow:
         self.seconds = 0.0
 
     def __call__(self) -> bool:
-        """Tell whether another batch is to be sent."""
+        """Return whether to send another batch."""
         now_s = time.monotonic()
         if not self._asked:
             if now_s >= self._start_s:

@@ -100,7 +100,7 @@ def measure(workload: str, subscriptions: int, rounds: int, seed: int = 1) -> li
 
 
 def note(line: str) -> None:
-    """Tell about progress."""
+    """Report progress."""
     sys.stderr.write(line + "\n")
 
 

@@ -122,7 +122,7 @@ def run_workload(
     Raises
     ------
     WrongAnswer
-        Somebody's answer was wrong; nothing is reported then.
+        A matcher gave a wrong answer; no results are reported.
     """
     entry = WORKLOADS[name]
     workload = entry.make(subscriptions=settings.subscriptions or entry.subscriptions, seed=settings.seed)

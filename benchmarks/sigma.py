@@ -174,7 +174,7 @@ def _frozen() -> dict[tuple[str, int], set[str]]:
 def command(rules_path: Path, archives: Sequence[str]) -> tuple[float, float]:
     """Run the command in a fresh process; return its seconds and its peak memory in MB.
 
-    The process tells its own mark: the one that a parent is told of a child has the parent's size in it.
+    The process reports its own peak, because the figure a parent gets includes the parent's size.
     """
     begin = time.perf_counter()
     arguments = ["match", "--rules", str(rules_path), *archives]

@@ -36,7 +36,7 @@ class StallMonitor:
 
 
 def watch(cpu: int, pipe: Connection) -> None:
-    """Wake again and again; tell the longest delay when asked to, leave when told to or left alone."""
+    """Wake periodically and report the longest delay on request, until stopped or the pipe closes."""
     pin_to(cpu)
     try:
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))

@@ -1,4 +1,4 @@
-"""The coordinator process: sockets, children and the clock around the pure parts.
+"""The coordinator process: one poll loop for client requests, child processes and timers.
 
 `Coordinator` wires the components together, routes each message to its handler and carries out the
 scheduler's instructions. It runs in one thread; the two commit threads (change log and outbox) report through
@@ -84,7 +84,7 @@ class Coordinator:
     ----------
     config : ClusterConfig
     on_ready : callable, optional
-        Called once with the status when every worker takes tasks.
+        Called once with the status when every worker is ready.
     parent_pid : int, optional
         Stop when this process ends.
     jobs : dict of int to Job, optional
@@ -312,7 +312,7 @@ class Coordinator:
         return 0 if self.durable.busy else math.ceil(1_000 * wait_s)
 
     def _hear_children(self, ready: set[object], now_s: float) -> None:
-        # Children's messages come before their deaths: what a worker finished is rarely done twice.
+        # Read messages before handling deaths, so that a finished task is rarely run again.
         for said in self.backend.receive():
             self._on_child(said.child, said.body, now_s)
         for child in self.backend.ended(ready):

@@ -1,4 +1,4 @@
-"""What each job writes into its output folder, so that an earlier result can be told from other data.
+"""What each job writes into its output folder, to distinguish an earlier result from other data.
 
 Results carry no marker: they are recognised by their structure, including what an interrupted job leaves.
 """

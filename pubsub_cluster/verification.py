@@ -1,4 +1,4 @@
-"""Checks that the change table, the catalogue and the layout agree.
+"""Checks that the change log, the catalogue and the layout agree.
 
 Handles and layout rows are compared in full. For a random sample of subscriptions, the stored fields are
 compared with the catalogue, and the matching engine with the naive matcher on events built from the sample's
@@ -82,7 +82,7 @@ class _Verification:
             self.examples.append(text)
 
     def compare_handles(self) -> None:
-        """Compare the handles in the change table with those in the catalogue."""
+        """Compare the handles in the change log with those in the catalogue."""
         stored = set(self._found.handles.tolist())
         for title, handles in (
             ("only in the change table", stored - self._row_of.keys()),
@@ -206,7 +206,7 @@ def verify(task: MaintenanceTask) -> dict[str, Any]:
     Raises
     ------
     StoreError
-        The change table is damaged.
+        The change log is damaged.
     SegmentError
         The layout was replaced before it could be attached.
     """

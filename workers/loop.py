@@ -69,7 +69,7 @@ class WorkerLoop:
         Where the coordinator listens for workers.
     worker_idx : int
     pinned_cpu : int or None
-    is_gentle : bool
+    is_low_priority : bool
         Load the kernels at low CPU priority.
     """
 

@@ -60,7 +60,7 @@ def cells_of_range(low: float, high: float, cells: int) -> tuple[int, int]:
     """Return the first and the last of the cells that have a range between two positions.
 
     The range is split in pieces no wider than a segment; each lies wholly in the cell with the nearest centre
-    (HTREE-03). The first and the last are mended where rounding took that away.
+    (HTREE-03). The span is widened if rounding left an end of the range uncovered.
     """
     low, high = low * cells, high * cells
     step = (high - low) / max(1.0, math.ceil(high - low))

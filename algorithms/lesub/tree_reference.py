@@ -172,7 +172,7 @@ def _after(end: float) -> tuple[float, int]:
 
 
 def _put(places: list[int], event: int, stops: Any, found: Any) -> bool:
-    """Write what an event has found; return whether there was room."""
+    """Write an event's matches; return whether they fit."""
     end = stops[event] + len(places)
     if end > len(found):
         return False

@@ -90,7 +90,7 @@ class Searcher:
             work = (*self._scratch, visited)
             begin = int(search(points, self._arrays, work, begin, stops, self._found))
             if begin < len(points):
-                # Room for all that one point can find, and twice what there was.
+                # Grow geometrically, and enough for all matches of one point.
                 more = int(stops[begin]) + len(self.tree.order) + len(self._found)
                 self._found = np.concatenate((self._found, np.empty(more - len(self._found), np.int32)))
         return stops, self._found[: stops[-1]], visited

@@ -241,7 +241,7 @@ def test_predicates(
     stops : int64[events + 1]
         Predicates of event e are ``found[stops[e - first]:stops[e - first + 1]]`` (out).
     found : int32[...]
-        With room for all predicates at least once.
+        Large enough to hold every predicate at least once.
     counters : int64[...]
         See `predicate_kernels.satisfied`.
     """

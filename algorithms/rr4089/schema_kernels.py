@@ -99,7 +99,7 @@ def weigh(
     how : (float, int)
         Weight of checking, see `cluster_kernels.choose`; 1 or -1: added or taken away.
     scratch : int32[...]
-        With room for the equalities of one.
+        Large enough for the equalities of one conjunction.
     """
     weight, sign = how
     for one in range(begin, subscriptions.shape[0]):

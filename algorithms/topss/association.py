@@ -97,7 +97,7 @@ class Matrix(Association):
     ----------
     dtype : type
     per_cell : int
-        How many subscriptions a cell tells of.
+        Subscriptions per matrix cell.
     """
 
     def __init__(self, dtype: type, per_cell: int) -> None:
@@ -113,7 +113,7 @@ class Matrix(Association):
     @property
     @abstractmethod
     def associated(self) -> npt.NDArray[np.bool_]:
-        """bool[predicates, room]: what belongs together, a copy."""
+        """bool[predicates, room]: a copy of the association matrix."""
 
     def build(self, predicates: int, subscriptions: int) -> None:
         """See `Association`."""

@@ -40,7 +40,7 @@ def _clear(hits: U1, count: int) -> None:
 def count_bytes(
     bits: U1, matrix: U1, work: tuple[U1, U1], count: int, found: I4, begin: int, stops: I8, counters: I8
 ) -> int:
-    """Count over a byte matrix, uint8[predicates, room]: 1 where they belong together.
+    """Count over a byte matrix, uint8[predicates, room]: 1 where a subscription uses a predicate.
 
     Parameters
     ----------
@@ -163,14 +163,14 @@ def append_all(
     begin : int
         The first of the predicates to look at.
     step : int
-        By how many ids a list grows; 0: to twice its room.
+        Growth step of a list, in ids; 0 doubles its capacity.
     counters : int64[1]
         Grows by the ids moved.
 
     Returns
     -------
     int
-        p, or the predicate for whose list the arena had no room.
+        p, or the predicate whose list did not fit in the arena.
     """
     slots, ids, top = arena
     for one in range(columns.shape[0]):

@@ -23,7 +23,7 @@ class GrowableLists(Association):
     Parameters
     ----------
     step : int
-        By how many ids a list grows; 0: to twice its room.
+        Growth step of a list, in ids; 0 doubles its capacity.
 
     Attributes
     ----------

@@ -31,7 +31,7 @@ def add_all(
     begin: int,
     counters: I8,
 ) -> int:
-    """Add the predicates [begin, p), each by a search of its list; `following` has the book's room.
+    """Add the predicates [begin, p), each by a search of its list; `following` is as long as the book.
 
     Parameters
     ----------

@@ -49,7 +49,7 @@ class StreamRecord:
         Within the batch's handles.
     handles : list of uint64[matches]
     first_generation : int
-        The one in force before the stream.
+        The current generation when the stream starts.
     """
 
     first_generation: int
@@ -180,7 +180,7 @@ def publish_flights(
 def _run_slowly(
     run: Callable[[list[int]], None], starts: list[int], control: Client, wanted: int, clock: _Clock
 ) -> None:
-    """Run batches one by one until generation `wanted` is in force, then the rest."""
+    """Run batches one by one until generation `wanted` is current, then the rest."""
     while len(starts) > 1 and not _has_come(control, wanted, clock):
         run([starts.pop(0)])
     with clock.held():
@@ -189,7 +189,7 @@ def _run_slowly(
 
 
 def _has_come(control: Client, generation: int, clock: _Clock) -> bool:
-    """Tell whether `generation` is in force, after `SLOW_S` at most."""
+    """Return whether `generation` is current, after `SLOW_S` at most."""
     until = time.monotonic() + SLOW_S
     with clock.held():
         while int(control.status()["generation"]) < generation:
@@ -200,7 +200,7 @@ def _has_come(control: Client, generation: int, clock: _Clock) -> bool:
 
 
 def await_generation(control: Client, generation: int) -> None:
-    """Wait until `generation` is in force, asking for it as often as it takes.
+    """Wait until `generation` is current, asking for it as often as it takes.
 
     Raises
     ------

@@ -60,7 +60,7 @@ class OpenBatch(msgspec.Struct):
     catalogue : CatalogueReader
         Catalogue of the batch's epoch, to which its result rows refer.
     match_count : int
-        Rows in the pages; once merged, matches.
+        Rows received so far; after the merge, the number of distinct matches.
     merged : Merged or None
         The result, once every shard has replied.
     """
@@ -193,7 +193,7 @@ class BatchService:
         )
 
     def time_of(self, group: list[Publication]) -> int:
-        """Return the time of acceptance of publications that are placed now, microseconds since the epoch."""
+        """Return the acceptance time for a group placed now, in microseconds since the epoch."""
         return self._clock.at(group[0].at)
 
     def now_us(self) -> int:
@@ -328,7 +328,7 @@ class BatchService:
 
 
 def _refused_of(refused: dict[int, dict[str, Any]], first: int, stop: int) -> dict[str, dict[str, Any]]:
-    """Return the errors of a publication's events, by their own index."""
+    """Return the errors of a publication's events, keyed by their index within the publication."""
     return {
         str(event - first): {**refused[event], "event_index": event - first}
         for event in sorted(refused)

@@ -65,7 +65,7 @@ class PublishHandler:
         return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
 
     def submit(self, identity: bytes, request: PublishRequest, now_s: float) -> Reply | None:
-        """Accept a request; return the cached reply if it is a retry.
+        """Accept a request; return a finished retry's cached reply, or None if the reply comes later.
 
         Raises
         ------
@@ -125,7 +125,7 @@ class PublishHandler:
         self.carry_out(instructions)
 
     def done(self, batch_no: int) -> None:
-        """Every shard has answered: merge, reply, lend the chunk to the tuner or release it."""
+        """Finish a fully matched batch: merge, notify, reply, then release or sample its chunk."""
         batch, answered = self.batches.done(batch_no)
         count = self.resources.count
         count.add("events_matched", batch.event_count - len(batch.refused))

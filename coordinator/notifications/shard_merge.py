@@ -77,12 +77,12 @@ class Parts:
     ----------
     merged : Merged
     first : list of int
-        First event of each publication, and the number of events.
+        Index of each publication's first event, followed by the total event count.
 
     Attributes
     ----------
     low : list of int
-        First match of each publication, and the number of matches.
+        Index of each publication's first match, followed by the total match count.
     """
 
     def __init__(self, merged: Merged, first: list[int]) -> None:

@@ -281,9 +281,9 @@ class Scheduler(Generations):
         is_group: bool = False,
         line: str | None = None,
     ) -> tuple[int, list[Instruction]]:
-        """Bind a batch to a moment (counts, version and time) and queue its tasks; return its number.
+        """Queue a batch bound to `moment` (counts, version, time); return its number and instructions.
 
-        `line` is the publisher, or None for a batch from `PublishQueue`.
+        `line` is the round-robin queue key: the publisher, or None for a batch from `PublishQueue`.
         """
         batch_no = self._next_batch_no
         self._next_batch_no += 1

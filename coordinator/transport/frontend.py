@@ -159,7 +159,7 @@ class Frontend:
         return True
 
     def close(self) -> None:
-        """Close the socket; what a peer has not taken within a moment is dropped."""
+        """Close the socket; messages still unsent after 200 ms are dropped."""
         self.socket.close(linger=200)
         self._context.term()
 

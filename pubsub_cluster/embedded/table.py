@@ -157,7 +157,7 @@ class SubscriptionTable:
             self.compact()
 
     def _is_pool_full(self, error: BaseException) -> bool:
-        """Tell a full pool (of text, say), which a few large dead rows can cause, from too many live rows."""
+        """Distinguish a full pool, which a few large dead rows can cause, from too many live rows."""
         return _is_capacity(error) and error.limit != self.live_max
 
     def _set_remedy(self, error: BaseException) -> None:

@@ -72,8 +72,7 @@ class MatchEngine:
     ----------
     catalogue : CatalogueReader
     schema : Schema
-        Of the events that `read` reads. One with event types may be replaced, as `schema`, by an extension of
-        it.
+        Used by `read`. If it has event types, an extension of it may later be assigned to `schema`.
     limits : Limits
     """
 
@@ -87,7 +86,7 @@ class MatchEngine:
         self._column_reader = ColumnReader(schema, limits)
         self._full_scanner = Scanner(self._names)
         self._scanners: WeakKeyDictionary[CatalogueReader, Scanner] = WeakKeyDictionary()
-        # Of the last `read_one`; finding them again takes an eighth of the time of matching an event.
+        # Cached by `read_one`: looking them up again costs an eighth of an event's matching time.
         self._one_scanner = self._full_scanner
         self._one_counts: CatalogueCounts | None = None
         self._one_batch: EventBatch | None = None
@@ -208,7 +207,7 @@ class MatchEngine:
         Parameters
         ----------
         batch : EventBatch
-            The last one of `read`, or a decoded one.
+            The latest result of `read`, or an already decoded batch.
         generation : int
             An attached layout; 0 is the empty one.
         counts : CatalogueCounts

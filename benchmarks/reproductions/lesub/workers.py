@@ -40,7 +40,7 @@ TYPES_SIZE = 2_000
 
 
 def dealt(load: npt.NDArray[Any], workers: int) -> npt.NDArray[np.int64]:
-    """Return the worker of each cluster: the heaviest first, to whoever has least."""
+    """Return the worker of each cluster: the heaviest first, to the least loaded worker."""
     worker, has = np.zeros(len(load), np.int64), np.zeros(workers)
     for cluster in np.argsort(-load, kind="stable").tolist():
         worker[cluster] = int(np.argmin(has))

@@ -105,7 +105,7 @@ class Delivery(NamedTuple):
     improvement : float64[101]
         Percent; threshold 0 to 100 %.
     missed : int
-        Pairs of an event and somebody who is interested in it and not in its group.
+        Pairs of an event and an interested subscriber outside its group.
     seconds : float
         Of forming the groups.
     passes : int

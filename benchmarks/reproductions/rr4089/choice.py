@@ -290,7 +290,7 @@ def thresholds(size: int) -> Verdict:
 
 
 def tables_wanted(core: Dynamic) -> int:
-    """Return the number of tables to which somebody would move from clusters that are too high."""
+    """Return the number of tables that would receive members of the candidate clusters."""
     schemas = Schemas(core.clusters)
     schemas.weigh(core.clusters.members(core.candidates), 1)
     return int((schemas.sums()[1][:, MOVERS] > 0).sum())
