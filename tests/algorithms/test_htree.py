@@ -105,7 +105,8 @@ def test_cores_find_what_a_scan_finds(
         expected = reference.matching(tuple(everything), alive, values)
         event, row = core.match(values).pairs()
         found = [row[event == at].tolist() for at in range(len(values))]
-        assert found == expected and core.bytes >= 0
+        assert found == expected
+        assert core.bytes >= sum(column.nbytes for column in everything)
         first = core.match(values, 1)
         assert np.diff(first.stops).tolist() == [len(one[:1]) for one in expected]
         live, kept = store.live()

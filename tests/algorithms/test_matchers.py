@@ -169,7 +169,11 @@ class Trial:
         for handle in sorted(live & self._deleted):
             matcher.delete(handle)
         self._check(matcher, live - self._deleted)
-        assert matcher.memory_bytes() >= 0
+        if name == "naive":
+            assert matcher.memory_bytes() == 0, "it has no arrays"
+        else:
+            matching = (live - self._deleted) & set().union(*self._expected)
+            assert matcher.memory_bytes() >= len(matching), f"{name}: at least a byte for each subscription"
 
     def _check(self, matcher: Matcher, live: set[int]) -> None:
         found = matcher.match(self._batch)

@@ -72,7 +72,7 @@ def check_core(
         found = sorted(set(zip(event.tolist(), owner.tolist(), strict=True)))
         everything = conjunctions_of([(owner, one) for owner, mine in live.items() for one in mine])
         assert found == list(zip(*(part.tolist() for part in brute_force(everything, values)), strict=True))
-        assert core.bytes >= 0
+        assert core.bytes >= len(set(owner.tolist())), "each owner that matches takes at least a byte"
 
     core.build(conjunctions_of([(owner, one) for owner, mine in live.items() for one in mine]))
     check()

@@ -43,7 +43,6 @@ def check(case: object, draw: st.DataObject, limits: Limits) -> None:
     shard_count = draw.draw(st.integers(1, 3), "shards")
     deal = [draw.draw(st.integers(0, shard_count - 1)) for _ in range(PARTITION_COUNT)]
     found: list[set[int]] = [set() for _ in values]
-    total = 0
     for step in sorted(draw.draw(st.lists(st.integers(base_count, len(expressions)), max_size=2), "growth")):
         catalogue.add(expressions[catalogue.writer.counts().rows : step])
         engine.match(raw, 0, catalogue.writer.counts(), 0, shard_count)
@@ -54,10 +53,9 @@ def check(case: object, draw: st.DataObject, limits: Limits) -> None:
         result = engine.match(raw, 1, catalogue.writer.counts(), shard_idx, shard_count)
         for event, rows in enumerate(rows_of_events(result)):
             assert len(set(rows)) == len(rows), "one shard tells a row once"
+            assert all(row < base_count for row in found[event] & set(rows)), "a delta row has one shard"
             found[event] |= set(rows)
-            total += len(rows)
     assert [sorted(rows) for rows in found] == expected
-    assert total >= sum(map(len, expected))
     assert rows_of_events(engine.match(raw, 0, catalogue.writer.counts())) == expected, "delta alone"
     engine.attach_layout(1, layout, base_counts)
     only_base = [[row for row in rows if row < base_count] for rows in expected]
