@@ -243,11 +243,11 @@ def test_a_restart_goes_on_from_the_clock_that_was_told(
 def test_nothing_but_validity_looks_at_the_wall_clock() -> None:
     """Every wait and time limit is by the monotonic clock, so a step of the other one moves none of them."""
     users = []
-    for folder in ("coordinator", "client", "workers", "tuner", "shm"):
+    for folder in ("coordinator", "client", "workers", "tuner", "shm", "system"):
         for path in sorted((ROOT / folder).rglob("*.py")):
             for node in ast.walk(ast.parse(path.read_text())):
                 if isinstance(node, ast.Attribute) and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(ROOT)}: {ast.unparse(node)}")
     # The others tell operators since when is counted, and when statistics were imported.
-    modules = ("clock", "runtime", "statistics_file")
+    modules = ("server", "storage/clock", "storage/clock", "storage/statistics_file")
     assert users == [f"coordinator/{module}.py: time.time_ns" for module in modules]

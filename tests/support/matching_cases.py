@@ -20,10 +20,11 @@ from pubsub_cluster.language.raw_batch import (
     NumberEntries,
     RawBatch,
     TextEntries,
+    WideInteger,
 )
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
-from pubsub_cluster.language.values import number_key
+from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.workers.matching.engine import MatchResult
 
@@ -31,6 +32,7 @@ from pubsub_cluster.workers.matching.engine import MatchResult
 def raw_batch(events: Sequence[Mapping[str, tuple[object, ...]]]) -> RawBatch:
     """Return the decoded batch of canonical events (attribute -> values)."""
     found: dict[str, tuple[list, list, list]] = {}
+    wide: dict[str, list[WideInteger]] = {}
     data = bytearray()
     for event_idx, event in enumerate(events):
         for name, values in event.items():
@@ -42,10 +44,15 @@ def raw_batch(events: Sequence[Mapping[str, tuple[object, ...]]]) -> RawBatch:
                     start = len(data)
                     data += value.encode()
                     texts.append((event_idx, start, len(data)))
+                elif is_wide(value):
+                    position = sum(row[0] == event_idx for row in numbers)
+                    wide.setdefault(name, []).append(WideInteger(event_idx, position, value))
+                    numbers.append((event_idx, *number_key(nearest_float(value))))
                 else:
                     numbers.append((event_idx, *number_key(value)))
     heap = np.frombuffer(bytes(data), np.uint8)
-    return RawBatch(len(events), {name: _entries(heap, *lists) for name, lists in found.items()}, {})
+    attributes = {name: _entries(heap, *lists) for name, lists in found.items()}
+    return RawBatch(len(events), attributes, {}, wide or None)
 
 
 def _entries(heap: np.ndarray, numbers: list, texts: list, booleans: list) -> AttributeEntries:
