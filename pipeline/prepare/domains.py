@@ -124,7 +124,7 @@ class _ErrorMessages:
     @property
     def no_unicode(self) -> Column:
         """Invalid UTF-8."""
-        return self._of("\ud800")
+        return self.own("has a text that is not valid Unicode")
 
     def own(self, what: str) -> Column:
         """A message for an error specific to tables."""

@@ -211,7 +211,7 @@ def test_a_refused_event_matches_and_tells_nobody(cluster: Cluster) -> None:
         inbox = listener.listen("echo", timeout_s=60.0)
         for batch in (
             [{"hollow": float("nan")}, {"hollow": 2}, "nothing", {1: 1}],
-            b'{"hollow":NaN}\n{"hollow":2}\n{"hollow":\n{"":1}\n',
+            b'{"hollow":NaN}\n{"hollow":2}\n{"hollow":\n7\n',
         ):
             found = publisher.publish(batch, ids=True)
             assert sorted(found.refused) == [0, 2, 3]
