@@ -33,24 +33,24 @@ def main(argv: list[str] | None = None) -> int:
     options = parser.parse_args(argv)
     configure_logging("coordinator")
 
-    told = False
+    reported = False
 
-    def tell(body: dict[str, Any]) -> None:
-        nonlocal told
-        if told:
+    def report(body: dict[str, Any]) -> None:
+        nonlocal reported
+        if reported:
             return
-        told = True
+        reported = True
         with os.fdopen(options.ready_fd, "wb") as pipe:
             pipe.write(orjson.dumps(body) + b"\n")
 
     try:
         config = ClusterConfig.from_json(orjson.loads(sys.stdin.buffer.read()))
-        return run_coordinator(config, lambda found: tell({"ready": found}), options.parent)
+        return run_coordinator(config, lambda found: report({"ready": found}), options.parent)
     except PubSubError as error:
-        if told:
+        if reported:
             logging.getLogger("pubsub_cluster.coordinator").error("%s", error)
-        status = 1 if told else CANNOT_START
-        tell({"error": error.to_dict()})
+        status = 1 if reported else CANNOT_START
+        report({"error": error.to_dict()})
         return status
 
 

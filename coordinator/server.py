@@ -67,7 +67,7 @@ from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
 TICK_S = 0.1
-LOOK_AROUND_S = 0.01  # resolution of periodic work
+TIMER_INTERVAL_S = 0.01  # resolution of periodic work
 DRAIN_S_MAX = 5.0  # time allowed to finish accepted requests on stop
 # Most objects are long-lived, and a full collection takes 70 ms at a million rows, so scan each at most
 # twice. Keep young collections small: 2,000 objects take 0.7 ms.
@@ -109,7 +109,7 @@ class Coordinator:
         self._parent_pid = parent_pid
         self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
         self._was_ready = False
-        self._look_around_s = 0.0
+        self._timers_due_s = 0.0
         self.started_s = time.monotonic()
         self.started_us = time.time_ns() // 1_000
         self.resources = Resources(config)
@@ -130,7 +130,7 @@ class Coordinator:
         self.layouts = LayoutReports()
         self.tuner = TunerState(resources.owner, RebuildPolicy(config.retune_interval_s))
         self.self_check = SelfCheck(config.self_check_rows)
-        self.window = ReplyCache()
+        self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
         self.frontend = Frontend(resources.client_endpoints, config.limits)
         self.backend = Backend(resources.worker_endpoint, allowed_cpus() if config.pin else [])
@@ -185,7 +185,7 @@ class Coordinator:
         self.publishing = PublishHandler(
             resources=self.resources,
             frontend=self.frontend,
-            window=self.window,
+            reply_cache=self.reply_cache,
             refusals=self.refusals,
             batches=self.batches,
             scheduler=self.scheduler,
@@ -208,7 +208,7 @@ class Coordinator:
         self.change_handler = ChangeHandler(
             resources=self.resources,
             frontend=self.frontend,
-            window=self.window,
+            reply_cache=self.reply_cache,
             refusals=self.refusals,
             registry=self.registry,
             store=self.store,
@@ -249,14 +249,14 @@ class Coordinator:
             self.carry_out(self.scheduler.start())
             self.backend.spawn(TUNER, 0.0)
             self._spawn_due(time.monotonic())  # workers start up during recovery
-            self.maintenance.recover(self._attend_children)
+            self.maintenance.recover(self._serve_children)
             self.store.start()
             self.durable.start()
             if (built := prebuilt_layout(self.resources, self.store, self.registry)) is not None:
                 self.building.adopt(built, time.monotonic())
             self.building.catalogue_changed()
             self._serving = True
-            self._tell_ready()
+            self._report_ready()
             while not self._stopping and self._parent_pid in (None, os.getppid()):
                 self._serve_once()
             log.info("stopping after the accepted requests are answered", extra=event("stopping"))
@@ -284,7 +284,7 @@ class Coordinator:
         )
         now_s = time.monotonic()
         if len(ready) > (from_clients := self.frontend.socket in ready):
-            self._hear_children(ready, now_s)
+            self._read_children(ready, now_s)
         if self.store.wake_fd in ready:
             self.changes.hear()
         changes_due = self.changes.is_due(now_s, len(ready) > (self.store.wake_fd in ready))
@@ -302,26 +302,26 @@ class Coordinator:
             self.changes.work()
         self.durable.work()
         self.carry_out(self.building.epochs.work())
-        if now_s >= self._look_around_s or not ready:
-            self._look_around_s = now_s + LOOK_AROUND_S
-            self._look_around(now_s)
+        if now_s >= self._timers_due_s or not ready:
+            self._timers_due_s = now_s + TIMER_INTERVAL_S
+            self._run_timers(now_s)
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         wait_s = min(TICK_S, self.changes.wait_s(now_s), self.building.epochs.wait_s(now_s))
         return 0 if self.durable.busy else math.ceil(1_000 * wait_s)
 
-    def _hear_children(self, ready: set[object], now_s: float) -> None:
+    def _read_children(self, ready: set[object], now_s: float) -> None:
         # Read messages before handling deaths, so that a finished task is rarely run again.
-        for said in self.backend.receive():
-            self._on_child(said.child, said.body, now_s)
+        for received in self.backend.receive():
+            self._on_child(received.child, received.body, now_s)
         for child in self.backend.ended(ready):
             self._on_death(child, now_s)
 
-    def _attend_children(self) -> bool:
+    def _serve_children(self) -> bool:
         """Serve only child processes during recovery; return False to stop."""
         now_s = time.monotonic()
-        self._hear_children(self.backend.poll([], 0, now_s), now_s)
+        self._read_children(self.backend.poll([], 0, now_s), now_s)
         self._spawn_due(now_s)
         return not self._stopping
 
@@ -329,7 +329,7 @@ class Coordinator:
         for worker_idx in self.backend.spawn_due(now_s):
             self.scheduler.worker_spawned(worker_idx, now_s)
 
-    def _look_around(self, now_s: float) -> None:
+    def _run_timers(self, now_s: float) -> None:
         """Run periodic work."""
         self.carry_out(self.scheduler.tick(now_s))
         self.delivery.tick(now_s)
@@ -398,7 +398,7 @@ class Coordinator:
             case Op.LIST:
                 return Reply(list_page(self.registry, self.store, header.get("after")))
             case Op.HELLO:
-                self.frontend.takes_together(identity, header.get("replies") is True)
+                self.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(self.resources, self.registry.schema))
             case Op.STATUS:
                 return Reply(self.status())
@@ -454,7 +454,7 @@ class Coordinator:
     def _on_child(self, worker_idx: int | None, body: bytes, now_s: float) -> None:
         if worker_idx is None:
             self.tuner.heard_at_s = now_s
-            self.building.told(tuner_wire.decode_from_tuner(body), now_s)
+            self.building.on_tuner_message(tuner_wire.decode_from_tuner(body), now_s)
         else:
             self.scheduler.worker_heard(worker_idx, now_s)
             self.carry_out(self._on_worker(worker_idx, worker_wire.decode_from_worker(body), now_s))
@@ -472,7 +472,7 @@ class Coordinator:
             case worker_wire.Ready():
                 instructions = self.scheduler.worker_ready(worker_idx, now_s)
                 self.backend.pinned[worker_idx] = message.pinned_cpu
-                self._tell_ready()
+                self._report_ready()
                 return instructions
             case worker_wire.LayoutAttached(generation, lookups):
                 self.layouts.attached(generation, lookups)
@@ -532,9 +532,9 @@ class Coordinator:
                     self.backend.send_worker(worker_idx, message)
                 case todo.BatchDone(batch_no):
                     self.publishing.done(batch_no)
-                case todo.SpawnWorker(worker_idx, delay_s, gently):
+                case todo.SpawnWorker(worker_idx, delay_s, low_priority):
                     place = self.scheduler.workers[worker_idx].place
-                    self.backend.spawn(worker_idx, time.monotonic() + delay_s, gently, place)
+                    self.backend.spawn(worker_idx, time.monotonic() + delay_s, low_priority, place)
                 case todo.KillWorker(worker_idx):
                     # killing a dismissed worker is routine
                     if not self.scheduler.workers[worker_idx].dismissed:
@@ -559,7 +559,7 @@ class Coordinator:
                     unlink_segment(segment)
                     self.building.unlinked(segment)
 
-    def _tell_ready(self) -> None:
+    def _report_ready(self) -> None:
         ready = self._serving and all(worker.ready for worker in self.scheduler.workers.values())
         if not ready or self._was_ready:
             return

@@ -29,7 +29,7 @@ class Child:
     arguments : list of str
     niceness : int
         Nice increment relative to this process.
-    gently : bool
+    low_priority : bool
         Run its imports at low priority (`system.low_priority`).
 
     Attributes
@@ -45,8 +45,8 @@ class Child:
     """
 
     @fault_point("child.spawn")
-    def __init__(self, module: str, arguments: list[str], niceness: int, gently: bool = False) -> None:
-        command = child_command(module, arguments, gently)
+    def __init__(self, module: str, arguments: list[str], niceness: int, low_priority: bool = False) -> None:
+        command = child_command(module, arguments, low_priority)
         # A separate process group, so that Ctrl-C reaches only the coordinator.
         self._process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, env=child_environment(), process_group=0
@@ -80,10 +80,10 @@ class Child:
         self.reap()
 
 
-def child_command(module: str, arguments: list[str], gently: bool) -> list[str]:
-    """Return the command line of a child; `gently`: its imports run at low priority."""
+def child_command(module: str, arguments: list[str], low_priority: bool) -> list[str]:
+    """Return the command line of a child; `low_priority`: its imports run at low priority."""
     parent = str(os.getpid())
-    start = ["-S", LOW_PRIORITY_LAUNCHER, str(BACKGROUND_NICENESS), parent] if gently else ["-m"]
+    start = ["-S", LOW_PRIORITY_LAUNCHER, str(BACKGROUND_NICENESS), parent] if low_priority else ["-m"]
     return [sys.executable, *start, module, *arguments, "--parent", parent]
 
 

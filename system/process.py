@@ -95,7 +95,7 @@ def lower_priority(niceness: int = BACKGROUND_NICENESS) -> None:
     os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), nice)
 
 
-def gently(work: Callable[[], T]) -> T:
+def run_at_low_priority(work: Callable[[], T]) -> T:
     """Run `work` at low priority and return its result.
 
     An unprivileged thread cannot regain priority, so a temporary thread does the work.

@@ -32,7 +32,13 @@ from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.memory import release_memory, use_one_heap
-from pubsub_cluster.system.process import DEFAULT_SLICE_US, gently, leave, set_time_slice, tie_to_parent
+from pubsub_cluster.system.process import (
+    DEFAULT_SLICE_US,
+    leave,
+    run_at_low_priority,
+    set_time_slice,
+    tie_to_parent,
+)
 from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.deferred_release import HeldSegments
@@ -109,7 +115,7 @@ class TunerLoop:
             case wire.SchemaExtended(schema):
                 self._schema = self._events.schema = Schema.from_json(schema)
             case wire.Sample():
-                gently(functools.partial(self._sample, message))
+                run_at_low_priority(functools.partial(self._sample, message))
             case wire.Tune():
                 self._apply_settings(message)
             case wire.BuildLayout():
@@ -117,14 +123,14 @@ class TunerLoop:
                 # Not in the low-priority thread: the subprocess would inherit its priority and die with it.
                 self._wait_for_constants(CatalogueCounts(*message.counts).clauses)
                 if message.can_wait:
-                    gently(functools.partial(self._build, message))
+                    run_at_low_priority(functools.partial(self._build, message))
                 else:
                     self._build(message)
-                gently(release_memory)
+                run_at_low_priority(release_memory)
             case wire.FormGroups():
                 self._delivery = self._delivery or Measurement(DELIVERY_MEASURE_MODULE)  # at normal priority
-                gently(functools.partial(self._form_groups, message))
-                gently(release_memory)
+                run_at_low_priority(functools.partial(self._form_groups, message))
+                run_at_low_priority(release_memory)
             case wire.DropSegment(segment):
                 self._held.drop(segment)
             case wire.TunerShutdown():
@@ -141,7 +147,7 @@ class TunerLoop:
             release_memory()
 
         if over := self._held.over(now_s):
-            gently(functools.partial(free, over))
+            run_at_low_priority(functools.partial(free, over))
 
     def _configure(self, setup: wire.TunerSetup) -> None:
         self._setup = setup

@@ -23,7 +23,7 @@ from pubsub_cluster.shm.index.layout import attach_layout
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memory
-from pubsub_cluster.system.process import gently
+from pubsub_cluster.system.process import run_at_low_priority
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -184,7 +184,7 @@ class WorkerLoop:
         self._slots = ResultSlots.attach(setup.results_segment)
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
         self._catalogues = Catalogues(setup.catalogue_segment)
-        gently(self._warm_up) if self._is_low_priority else self._warm_up()
+        run_at_low_priority(self._warm_up) if self._is_low_priority else self._warm_up()
         gc.freeze()  # scanning Numba's long-lived objects would stall a batch for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()

@@ -11,7 +11,14 @@ import importlib
 import logging
 
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.process import SHORT_SLICE_US, gently, leave, pin_to, set_time_slice, tie_to_parent
+from pubsub_cluster.system.process import (
+    SHORT_SLICE_US,
+    leave,
+    pin_to,
+    run_at_low_priority,
+    set_time_slice,
+    tie_to_parent,
+)
 
 log = logging.getLogger("pubsub_cluster.worker")
 
@@ -33,7 +40,7 @@ def main(argv: list[str] | None = None) -> int:
         log.warning("cannot pin to CPU %d here; running unpinned", options.cpu)
 
     if options.gently:
-        gently(lambda: importlib.import_module("pubsub_cluster.workers.loop"))
+        run_at_low_priority(lambda: importlib.import_module("pubsub_cluster.workers.loop"))
     from pubsub_cluster.workers.loop import WorkerLoop
 
     return WorkerLoop(options.endpoint, options.worker, pinned, options.gently).run()

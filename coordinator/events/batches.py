@@ -138,8 +138,8 @@ class BatchService:
         size_bytes = form.check(request.buffers, self._config.limits)
         if header.valid_until is not None:
             check_timestamp("valid_until", header.valid_until)
-        told = (answer, bool(header.ids), header.at)
-        return Publication(key, *told, form, request.buffers, size_bytes, valid_until=header.valid_until)
+        options = (answer, bool(header.ids), header.at)
+        return Publication(key, *options, form, request.buffers, size_bytes, valid_until=header.valid_until)
 
     @property
     def clock_us(self) -> int:
@@ -238,13 +238,13 @@ class BatchService:
         """
         batch = self.open.pop(batch_no)
         try:
-            return batch, self._answered(batch)
+            return batch, self._merge_and_notify(batch)
         except Exception as error:
             log.exception("batch %s could not be merged", batch.group[0].key)
             reply = defect("the batch could not be merged", error)
             return batch, [(publication, reply) for publication in batch.group]
 
-    def _answered(self, batch: OpenBatch) -> Answered:
+    def _merge_and_notify(self, batch: OpenBatch) -> Answered:
         pages = [page for shard_pages in batch.pages.values() for page in shard_pages]
         batch.merged = merged = merge_pages(pages, batch.event_count, batch.catalogue)
         batch.match_count = len(merged.handles)
@@ -272,7 +272,7 @@ class BatchService:
         else:
             buffers = self._buffers(publication, parts.part(number), batch.catalogue)
         if self._delivery.unmatched.count:
-            self._tell_unmatched(publication, parts.part(number), [int(event) for event in refused])
+            self._notify_unmatched(publication, parts.part(number), [int(event) for event in refused])
         if not self._delivery.active:
             return Reply(fields, buffers)
         return self._notify(batch, publication, parts.part(number), Reply(fields, buffers))
@@ -294,12 +294,12 @@ class BatchService:
         offsets, text = catalogue.subscription_ids(merged.rows)
         return [as_bytes(merged.offsets), as_bytes(merged.handles), as_bytes(offsets), text]
 
-    def _tell_unmatched(self, publication: Publication, merged: Merged, refused: list[int]) -> None:
+    def _notify_unmatched(self, publication: Publication, merged: Merged, refused: list[int]) -> None:
         _, publisher, batch_id = publication.key
         json_of = partial(events_as_json, publication.form.batch, publication.buffers)
         now_s = time.monotonic()
         try:
-            self._delivery.unmatched.tell(merged.offsets, refused, publisher, batch_id, json_of, now_s)
+            self._delivery.unmatched.notify(merged.offsets, refused, publisher, batch_id, json_of, now_s)
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 

@@ -170,8 +170,8 @@ class PublishQueue:
         lines = self._waiting
         first = next(iter(lines.values()))[0]
         group: list[Publication] = []
-        room = GROUP_COLUMNS_VALUES_MAX if first.form.is_dense else GROUP_EVENTS_MAX
-        room_bytes = self._group_size_bytes_max
+        free_extent = GROUP_COLUMNS_VALUES_MAX if first.form.is_dense else GROUP_EVENTS_MAX
+        free_bytes = self._group_size_bytes_max
         passed: list[tuple[str, deque[Publication]]] = []  # incompatible; first in line next time
         while lines:
             publisher, line = next(iter(lines.items()))
@@ -180,11 +180,11 @@ class PublishQueue:
                 if not first.goes_with(publication):
                     passed.append((publisher, lines.pop(publisher)))
                     continue
-                if publication.extent > room or publication.size_bytes > room_bytes:
+                if publication.extent > free_extent or publication.size_bytes > free_bytes:
                     break
             group.append(line.popleft())
-            room -= publication.extent
-            room_bytes -= publication.size_bytes
+            free_extent -= publication.extent
+            free_bytes -= publication.size_bytes
             if not line:
                 del lines[publisher]
             elif len(lines) > 1:

@@ -43,7 +43,7 @@ def describe(
     if len(ids) > limit:
         raise ProtocolError("too many ids in one request", seen=len(ids), limit=limit)
     found = [_live(registry, subscription_id) for subscription_id in ids]
-    results = [told for _, told in found]
+    results = [description for _, description in found]
     if not with_expressions:
         return results
     versions = [version for version, _ in found if version is not None]
@@ -53,15 +53,15 @@ def describe(
     except StoreError:  # a damaged row must not hide the others
         written = {}
     size_bytes = 0
-    for i, (version, told) in enumerate(found):
+    for i, (version, description) in enumerate(found):
         if version is None:
             continue
         try:
             here = written or store.expressions([version])
-            expression = _written(here, version, told["id"])
+            expression = _written(here, version, description["id"])
             size_bytes += len(expression)
             _check_room(size_bytes, len(expression), registry.limits.batch_size_bytes_max)
-            told["expr"] = orjson.Fragment(expression)
+            description["expr"] = orjson.Fragment(expression)
         except PubSubError as error:
             results[i] = _refused(error)
     return results
@@ -75,8 +75,8 @@ def _live(registry: Registry, subscription_id: Any) -> tuple[int | None, dict[st
         return None, _refused(error)
     # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
     metadata = None if live.metadata is None else orjson.Fragment(live.metadata)
-    told = {"ok": True, "id": name, **live._asdict(), "metadata": metadata}
-    return registry.row_versions.version_of(row), told
+    description = {"ok": True, "id": name, **live._asdict(), "metadata": metadata}
+    return registry.row_versions.version_of(row), description
 
 
 def _refused(error: PubSubError) -> dict[str, Any]:

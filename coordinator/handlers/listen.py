@@ -38,16 +38,16 @@ class ListenHandler:
                 return Reply(delivery.listen(identity, owner, time.monotonic(), takes_records))
             delivery.unlisten(identity, owner)
             return Reply({})
-        told: dict[str, Any] | None = {}
+        fields: dict[str, Any] | None = {}
         name = self._name(header["durable"], "name of a durable receiver")
         match op:
             case Op.LISTEN:
-                told = durable.listen(identity, message.request, owner, name, header.get("window"))
+                fields = durable.listen(identity, message.request, owner, name, header.get("window"))
             case Op.UNLISTEN:
                 durable.unlisten(identity, owner, name)
             case _:
-                told = durable.forget(identity, message.request, owner, name)
-        return None if told is None else Reply(told)
+                fields = durable.forget(identity, message.request, owner, name)
+        return None if fields is None else Reply(fields)
 
     def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op) -> Reply:
         """Add or remove a listener for unmatched events."""

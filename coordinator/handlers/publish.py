@@ -39,7 +39,7 @@ class PublishHandler:
 
     resources: Resources
     frontend: Frontend
-    window: ReplyCache
+    reply_cache: ReplyCache
     refusals: RefusalLog
     batches: BatchService
     scheduler: Scheduler
@@ -52,13 +52,13 @@ class PublishHandler:
 
     def __post_init__(self) -> None:
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
-        self._held: dict[int, tuple[Publication, Reply]] = {}
+        self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = -math.inf
 
     @property
     def idle(self) -> bool:
         """True when every accepted publication is answered."""
-        return not self.batches.open and not len(self.publish_queue) and not self._held
+        return not self.batches.open and not len(self.publish_queue) and not self._awaiting_commit
 
     def is_in_use(self, now_s: float) -> bool:
         """Return whether a publication is in flight or was accepted recently."""
@@ -72,9 +72,9 @@ class PublishHandler:
         ProtocolError, LimitError, BusyError
             It is refused; nothing is kept.
         """
-        window = self.window
+        reply_cache = self.reply_cache
         key = self.batches.key(request)
-        known = window.begin(key, identity, request.request)
+        known = reply_cache.begin(key, identity, request.request)
         if isinstance(known, Reply):
             return known
         if known is Waiting.IN_PROGRESS:
@@ -89,7 +89,7 @@ class PublishHandler:
                 self.batches.check_turn(key[1])
                 self._place([publication], now_s, key[1])
         except Exception:
-            window.finish(key, Reply({}), keep=False)  # not in progress any more
+            reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
         self.resources.count.add("batches_accepted", 1)
         self._accepted_s = now_s
@@ -163,26 +163,26 @@ class PublishHandler:
 
     def kept(self, record: int, error: StoreError | None) -> None:
         """Send the reply that was waiting for an outbox commit."""
-        if record not in self._held:  # the batch failed later and already has its reply
+        if record not in self._awaiting_commit:  # the batch failed later and already has its reply
             return
-        publication, reply = self._held.pop(record)
+        publication, reply = self._awaiting_commit.pop(record)
         reply = msgspec.structs.replace(reply, waits_for=0) if error is None else Reply({}, error=error)
         self._answer([(publication, reply)])
 
     def _answer(self, answered: Answered) -> None:
-        window, count = self.window, self.resources.count
+        reply_cache, count = self.reply_cache, self.resources.count
         answers: list[tuple[bytes, list[Buffer]]] = []
         refused_count = held_count = 0
         for publication, reply in answered:
             if reply.waits_for:
-                self._held[reply.waits_for] = publication, reply
+                self._awaiting_commit[reply.waits_for] = publication, reply
                 held_count += 1
                 continue
             if reply.error is not None:
                 refused_count += 1
                 self.refusals.add("batches", reply.error.code, reply.error.condition)
             keep = not isinstance(reply.error, BusyError | StoreError)
-            identity, request = window.finish(publication.key, reply, keep)
+            identity, request = reply_cache.finish(publication.key, reply, keep)
             answers.append((identity, reply.frames(request)))
         count.add("batches_answered", len(answered) - refused_count - held_count)
         if refused_count:

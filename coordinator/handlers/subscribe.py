@@ -26,7 +26,7 @@ class ChangeHandler:
 
     resources: Resources
     frontend: Frontend
-    window: ReplyCache
+    reply_cache: ReplyCache
     refusals: RefusalLog
     registry: Registry
     store: ChangeLog
@@ -48,7 +48,7 @@ class ChangeHandler:
             As `ChangeQueue.submit`.
         """
         key: Key = ("change", op, message.request)
-        known = self.window.begin(key, identity, message.request)
+        known = self.reply_cache.begin(key, identity, message.request)
         if isinstance(known, Reply):
             return known
         if known is Waiting.IN_PROGRESS:
@@ -57,7 +57,7 @@ class ChangeHandler:
             items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
             self.queue.submit(identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT))
         except Exception:
-            self.window.finish(key, Reply({}), keep=False)  # not in progress any more
+            self.reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
         return None
 
@@ -66,7 +66,7 @@ class ChangeHandler:
         # Cache the reply if any item took effect, so that a retry is not applied twice.
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
         reply = change_reply(**fields)
-        identity, request = self.window.finish(key, reply, keep=kept or not fields["results"])
+        identity, request = self.reply_cache.finish(key, reply, keep=kept or not fields["results"])
         errors = [result["error"] for result in fields["results"] if not result["ok"]]
         for error in errors:
             self.refusals.add("changes", error["code"], error["condition"])

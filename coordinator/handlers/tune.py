@@ -49,7 +49,7 @@ class TuneHandler:
                 self.runtime_settings.take_statistics(None)
             case action:
                 raise ProtocolError("unknown tune action", seen=action, limit=list(TUNE_ACTIONS))
-        return {"settings": self.runtime_settings.told()}
+        return {"settings": self.runtime_settings.status()}
 
     def _tuning(self) -> dict[str, Any]:
         scheduler, policy = self.scheduler, self.tuner.policy
@@ -66,7 +66,7 @@ class TuneHandler:
             "kernel_us_per_task": round(policy.base_us, 1),
             "delta_us_per_task": round(policy.delta_us, 1),
             "sampled_events": policy.sample_count,
-            "settings": self.runtime_settings.told(),
+            "settings": self.runtime_settings.status(),
             "statistics": self.runtime_settings.statistics(),
             "constants": self.tuner.constants,
             "delivery": _delivery(self.multicast),

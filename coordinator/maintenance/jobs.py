@@ -384,7 +384,7 @@ def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
         file.seek(0)
         module = VERIFIER_MODULE if kind == "verify" else MAINTENANCE_MODULE
         process = subprocess.Popen(
-            child_command(module, [], gently=True),
+            child_command(module, [], low_priority=True),
             stdin=file,
             stdout=subprocess.PIPE,
             env=child_environment(),

@@ -46,7 +46,7 @@ class GroupCounters:
     def __init__(self) -> None:
         self.records = self.notifications = self.bytes_sent = self.receipts = self.wasted_receipts = 0
 
-    def told(self) -> dict[str, int]:
+    def to_dict(self) -> dict[str, int]:
         """Return the counters by name."""
         return {name: getattr(self, name) for name in self.__slots__}
 
@@ -95,7 +95,7 @@ class DeliveryCounters:
         self._columns[1, number] += notifications
 
     def group(
-        self, group: int, members: npt.NDArray[np.int32], told: npt.NDArray[np.int32], size_bytes: int
+        self, group: int, members: npt.NDArray[np.int32], notified: npt.NDArray[np.int32], size_bytes: int
     ) -> None:
         """Count a multicast record.
 
@@ -104,21 +104,21 @@ class DeliveryCounters:
         group : int
         members : int32[n]
             Numbers of the owners that get it, each once.
-        told : int32[k]
+        notified : int32[k]
             The distinct members that have a match.
         size_bytes : int
         """
-        self._columns[0, told] += 1
+        self._columns[0, notified] += 1
         self._columns[3, members] += 1
-        if len(told) < len(members):
+        if len(notified) < len(members):
             self._columns[4, members] += 1
-            self._columns[4, told] -= 1
+            self._columns[4, notified] -= 1
         sent = self._groups.setdefault(group, GroupCounters())
         sent.records += 1
-        sent.notifications += len(told)
+        sent.notifications += len(notified)
         sent.bytes_sent += size_bytes
         sent.receipts += len(members)
-        sent.wasted_receipts += len(members) - len(told)
+        sent.wasted_receipts += len(members) - len(notified)
 
     def of_generation(self, generation: int) -> None:
         """Reset the group counters if the generation has changed."""
@@ -142,4 +142,4 @@ class DeliveryCounters:
 
     def groups(self) -> dict[int, dict[str, Any]]:
         """Return the counters of each group that was sent anything, by number."""
-        return {group: sent.told() for group, sent in sorted(self._groups.items())}
+        return {group: sent.to_dict() for group, sent in sorted(self._groups.items())}

@@ -82,7 +82,7 @@ class UnmatchedNotifier:
         """Find connections that are gone."""
         self._push("", "", [])
 
-    def tell(
+    def notify(
         self,
         offsets: npt.NDArray[np.int64],
         refused: Sequence[int],
@@ -108,15 +108,15 @@ class UnmatchedNotifier:
         found = np.flatnonzero(unmatched)
         if not len(found):
             return
-        chosen = found[: self._take_room(len(found), now_s)].tolist()
+        chosen = found[: self._take_quota(len(found), now_s)].tolist()
         body: list[dict[str, Any]] = []
         size_bytes = 0
         for number, event in enumerate(events_json(chosen) if chosen else []):
             size_bytes += len(event)
             if body and size_bytes > UNMATCHED_SIZE_BYTES_MAX:
                 break
-            told = {"event_index": chosen[number], "sequence": self._sequence + number}
-            body.append({**told, "handles": [], "ids": [], "event": orjson.Fragment(event)})
+            position = {"event_index": chosen[number], "sequence": self._sequence + number}
+            body.append({**position, "handles": [], "ids": [], "event": orjson.Fragment(event)})
         self._sequence += len(found)
         if body:
             self._push(publisher, batch_id, body)
@@ -125,7 +125,7 @@ class UnmatchedNotifier:
             listener.dropped += lost
         self.dropped += lost * self.count
 
-    def _take_room(self, wanted: int, now_s: float) -> int:
+    def _take_quota(self, wanted: int, now_s: float) -> int:
         if self._room_at_s is not None:
             gained = (now_s - self._room_at_s) * UNMATCHED_PER_S_MAX
             self._room = min(self._room + gained, UNMATCHED_PER_S_MAX)

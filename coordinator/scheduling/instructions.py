@@ -19,11 +19,11 @@ class SendWorker(msgspec.Struct, frozen=True, gc=False):
 
 
 class SpawnWorker(msgspec.Struct, frozen=True, gc=False):
-    """Start a worker after `delay_s`; `gently` lowers its priority until it is ready."""
+    """Start a worker after `delay_s`; `low_priority` lowers its priority until it is ready."""
 
     worker_idx: int
     delay_s: float
-    gently: bool = False
+    low_priority: bool = False
 
 
 class KillWorker(msgspec.Struct, frozen=True, gc=False):

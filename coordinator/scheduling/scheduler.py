@@ -86,7 +86,7 @@ class Scheduler(Generations):
         worker = self.workers[worker_idx]
         worker.alive = True
         worker.started_at_s = worker.heard_at_s = now_s
-        worker.tell(now_s, "spawned")
+        worker.record(now_s, "spawned")
 
     def worker_hello(self, worker_idx: int, setup: wire.Setup, now_s: float) -> list[Instruction]:
         """Send a newly connected worker its set-up and all generations in use.
@@ -99,7 +99,7 @@ class Scheduler(Generations):
         worker.greeted, worker.heard_at_s = True, now_s
         worker.attached, worker.attaching = set(), {0}  # the empty layout, over the catalogue of the setup
         worker.free_slots = list(range(TASKS_PER_WORKER_MAX))
-        worker.tell(now_s, "hello")
+        worker.record(now_s, "hello")
         catalogue = self.generations[0 if 0 in self.generations else self.current].catalogue
         setup = msgspec.structs.replace(setup, catalogue_segment=catalogue)
         out: list[Instruction] = [SendWorker(worker_idx, setup)]
@@ -111,7 +111,7 @@ class Scheduler(Generations):
         worker.ready, worker.heard_at_s = not worker.dismissed, now_s
         worker.attaching.discard(0)
         worker.attached.add(0)
-        worker.tell(now_s, "ready")
+        worker.record(now_s, "ready")
         return self._advance() + self._retire() + self._schedule(now_s)
 
     def worker_heard(self, worker_idx: int, now_s: float) -> None:
@@ -148,7 +148,7 @@ class Scheduler(Generations):
         worker.attached, worker.attaching = set(), set()
         worker.restarts += 1
         worker.quick_deaths = worker.quick_deaths + 1 if now_s - worker.started_at_s < STABLE_UPTIME_S else 0
-        worker.tell(now_s, f"died at task {at_task}")
+        worker.record(now_s, f"died at task {at_task}")
         for batch_no in ended:
             out += self._finish_if_over(batch_no)
         if self.pool_manager.is_over(worker):
@@ -164,9 +164,9 @@ class Scheduler(Generations):
         """Kill workers that exceed their start-up, task or heartbeat timeout."""
         out: list[Instruction] = []
         for worker in self.workers.values():
-            patience_s = self.task_timeout_s if worker.running else self.idle_silence_s
-            patience_s = patience_s if worker.ready or worker.dismissed else START_S_MAX
-            if worker.alive and now_s - worker.heard_at_s > patience_s:
+            timeout_s = self.task_timeout_s if worker.running else self.idle_silence_s
+            timeout_s = timeout_s if worker.ready or worker.dismissed else START_S_MAX
+            if worker.alive and now_s - worker.heard_at_s > timeout_s:
                 worker.heard_at_s = now_s  # avoid repeating the kill
                 out.append(KillWorker(worker.worker_idx))
         return out
@@ -189,7 +189,7 @@ class Scheduler(Generations):
         """
         new = self.pool_manager.resize(shards, replicas, indices)
         spawned: list[Instruction] = [
-            SpawnWorker(worker.worker_idx, number * STARTS_APART_S, gently=True)
+            SpawnWorker(worker.worker_idx, number * STARTS_APART_S, low_priority=True)
             for number, worker in enumerate(new)
         ]
         return spawned + self._dismiss()
@@ -227,7 +227,7 @@ class Scheduler(Generations):
     ) -> list[Instruction]:
         """Ask all workers to map a newly built generation.
 
-        One over a new catalogue is held until `let_go` or `withdraw`.
+        One over a new catalogue is held until `release_held` or `withdraw`.
         """
         catalogue = new_catalogue or self.generations[self.current].catalogue
         generation = Generation(number, segment, base_counts, version, partition_cost, catalogue)
@@ -239,10 +239,10 @@ class Scheduler(Generations):
         worker.attaching.discard(number)
         worker.attached.add(number)
         worker.heard_at_s = now_s
-        worker.tell(now_s, f"attached {number}")
+        worker.record(now_s, f"attached {number}")
         return self._advance() + self._retire() + self._schedule(now_s)
 
-    def let_go(self) -> list[Instruction]:
+    def release_held(self) -> list[Instruction]:
         """Release the held generation after the catalogue cutover."""
         self.is_held = False
         return self._advance()
@@ -260,7 +260,7 @@ class Scheduler(Generations):
         worker = self.workers[worker_idx]
         worker.attaching.discard(number)
         worker.heard_at_s = now_s
-        worker.tell(now_s, f"refused {number}")
+        worker.record(now_s, f"refused {number}")
         found = self.generations.get(number)
         if number == self.pending and not self.is_held:
             self.pending = None

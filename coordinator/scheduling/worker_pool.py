@@ -56,7 +56,7 @@ class Worker:
         """Zero-based position in its pool."""
         return self.replica_idx * self.pool.shards + self.shard_idx
 
-    def tell(self, now_s: float, what: str) -> None:
+    def record(self, now_s: float, what: str) -> None:
         """Append to the worker's diagnostic history."""
         self.history.append(f"{now_s:.6f} {what}")
 

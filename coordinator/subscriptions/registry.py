@@ -76,7 +76,7 @@ class Registry:
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
         self._metadata = MetadataTable()
         self.row_versions = RowVersions()
-        looks = self._rows_of, self._named, self._live_row, self._ensure_room, self._live.__len__
+        looks = self._rows_of, self._named, self._live_row, self._ensure_capacity, self._live.__len__
         self._staging = Staging(schema, limits, self._live.find, *looks, make_reader)
 
     def stage_subscribe(self, item: Any) -> tuple[Change, dict[str, Any]]:
@@ -130,10 +130,10 @@ class Registry:
 
     def answer_of(self, change: Change) -> Answer:
         """Reconstruct the result of a committed change."""
-        told: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
+        answer: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
         if change.expression is not None:
-            told |= shape_of(self._staging.expressions.form_of(change.expression))
-        return told
+            answer |= shape_of(self._staging.expressions.form_of(change.expression))
+        return answer
 
     @property
     def dead_count(self) -> int:
@@ -152,7 +152,7 @@ class Registry:
         LimitError, SegmentError
             There is not enough space; the old catalogue stays active.
         """
-        move.new.ensure_capacity(self._staging.room)
+        move.new.ensure_capacity(self._staging.reserved)
 
     def finish_move(self, move: CatalogueCutover) -> None:
         """Switch to the compacted copy.
@@ -174,8 +174,8 @@ class Registry:
         """Renumber a slice of the row indexes after a cutover; return False when done."""
         return self._live.settle(bucket_count) or self.row_versions.settle_some()
 
-    def _ensure_room(self, room: CatalogueCounts) -> None:
-        self.catalogue.ensure_capacity(room)
+    def _ensure_capacity(self, needed: CatalogueCounts) -> None:
+        self.catalogue.ensure_capacity(needed)
 
     def _rows_of(self, names: Sequence[str]) -> list[int]:
         return self._live.find_many(names, self._reader.subscription_ids)

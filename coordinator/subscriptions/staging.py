@@ -122,7 +122,7 @@ class Staged(msgspec.Struct, gc=False):
 
     change: Change
     form: Form | None
-    room: CatalogueCounts = NO_COUNTS
+    reserved: CatalogueCounts = NO_COUNTS
 
 
 class Staging:
@@ -174,11 +174,11 @@ class Staging:
         self._find_rows = find_rows
         self._named = named
         self._live_of = live_of
-        self._ensure_room = ensure_capacity
+        self._ensure_capacity = ensure_capacity
         self._count_live, self._staged_live = count_live, 0  # applied; net staged
         self._overlay: dict[str, Change] = {}  # by id: the last staged change
         self._staged: deque[Staged] = deque()
-        self.room = NO_COUNTS  # upper bound of what the staged changes need
+        self.reserved = NO_COUNTS  # upper bound of what the staged changes need
 
     def take_schema(self, schema: Schema) -> None:
         """Switch to an extended schema."""
@@ -195,7 +195,7 @@ class Staging:
         """
         forms, expressions = self._plain(items)
         plain = [number for number, form in enumerate(forms) if form is not None]
-        room = self._take_plain_room([(items[n], forms[n], expressions[n]) for n in plain], len(items))
+        reserved = self._reserve_plain([(items[n], forms[n], expressions[n]) for n in plain], len(items))
         staged_count = len(self._staged)
         rows = [-1] * len(items)
         for number, row in zip(plain, self._find_rows([items[n].id for n in plain]), strict=True):
@@ -203,17 +203,17 @@ class Staging:
         results: list[tuple[Change, Answer] | Exception] = []
         for item, form, expression, row in zip(items, forms, expressions, rows, strict=True):
             try:
-                if form is None or room is None:
+                if form is None or reserved is None:
                     results.append(self.subscribe(item))
                 else:
                     results.append(self._subscribe_plain(item, form, expression, row))
             except Exception as error:
                 results.append(error)
-        if room is not None and len(self._staged) > staged_count:
+        if reserved is not None and len(self._staged) > staged_count:
             last = self._staged[-1]
-            last.room = CatalogueCounts(*map(add, last.room, room))
-        elif room is not None:
-            self.room = CatalogueCounts(*map(sub, self.room, room))
+            last.reserved = CatalogueCounts(*map(add, last.reserved, reserved))
+        elif reserved is not None:
+            self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
         return results
 
     def unsubscribe_many(self, ids: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
@@ -262,7 +262,7 @@ class Staging:
             expressions.append(expression)
         return forms, expressions
 
-    def _take_plain_room(
+    def _reserve_plain(
         self, plain: list[tuple[ChangeItem, Any, bytes]], count: int
     ) -> CatalogueCounts | None:
         """Reserve space for the fast-path items in bulk; None if they do not all fit."""
@@ -271,7 +271,7 @@ class Staging:
         predicates = sum([len(form.numbers) for _, form, _ in plain])
         size_bytes = sum([len(expression) for _, _, expression in plain])
         owners = [item.owner for item, _, _ in plain if item.owner is not msgspec.UNSET]
-        room = CatalogueCounts(
+        reserved = CatalogueCounts(
             len(plain),
             len(plain),
             sum([len(item.id) for item, _, _ in plain]),
@@ -283,13 +283,13 @@ class Staging:
             2 * predicates,
             len(owners) + 1,
         )
-        all_rooms = CatalogueCounts(*map(add, self.room, room))
+        total = CatalogueCounts(*map(add, self.reserved, reserved))
         try:
-            self._ensure_room(all_rooms)
+            self._ensure_capacity(total)
         except (LimitError, SegmentError):
             return None
-        self.room = all_rooms
-        return room
+        self.reserved = total
+        return reserved
 
     def _subscribe_plain(
         self, item: ChangeItem, form: Conjunction, expression: bytes, row: int
@@ -332,9 +332,9 @@ class Staging:
         change = Change(
             self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata
         )
-        room = self._take_room(change, form)
+        reserved = self._reserve(change, form)
         self.next_handle += 1
-        self._stage(change, form, room)
+        self._stage(change, form, reserved)
         return change, {"ok": True, "id": subscription_id, "handle": handle, **shape_of(form)}
 
     def update(self, item: Any) -> tuple[Change, Answer]:
@@ -358,8 +358,8 @@ class Staging:
             *window,
             metadata,
         )
-        room = self._take_room(change, form)
-        self._stage(change, form, room)
+        reserved = self._reserve(change, form)
+        self._stage(change, form, reserved)
         return change, {"ok": True, "id": subscription_id, "handle": live.handle, **shape_of(form)}
 
     def unsubscribe(self, subscription_id: Any) -> tuple[Change, Answer]:
@@ -369,11 +369,11 @@ class Staging:
         self._stage(change, None)
         return change, {"ok": True, "id": name, "handle": live.handle}
 
-    def _stage(self, change: Change, form: Form | None, room: CatalogueCounts = NO_COUNTS) -> None:
+    def _stage(self, change: Change, form: Form | None, reserved: CatalogueCounts = NO_COUNTS) -> None:
         self.next_version += 1
         self._staged_live += ADDED[change.operation]
         self._overlay[change.subscription_id] = change
-        self._staged.append(Staged(change, form, room))
+        self._staged.append(Staged(change, form, reserved))
 
     def _new_id(self, given: Any, handle: int) -> str:
         if given is None:
@@ -421,13 +421,17 @@ class Staging:
             return self.expressions.conjunction(expression) or self.expressions.normalised(given), expression
         return self.expressions.normalised(given), msgspec.json.encode(given)
 
-    def _take_room(self, change: Change, form: Form) -> CatalogueCounts:
+    def _reserve(self, change: Change, form: Form) -> CatalogueCounts:
         """Reserve catalogue space before the commit, so that applying the change cannot fail."""
-        room = capacity_bound(change, form)
-        all_rooms = room if self.room is NO_COUNTS else CatalogueCounts._make(map(add, self.room, room))
-        self._ensure_room(all_rooms)
-        self.room = all_rooms
-        return room
+        reserved = capacity_bound(change, form)
+        total = (
+            reserved
+            if self.reserved is NO_COUNTS
+            else CatalogueCounts._make(map(add, self.reserved, reserved))
+        )
+        self._ensure_capacity(total)
+        self.reserved = total
+        return reserved
 
     def _check_count(self) -> None:
         count, limit = self._count_live() + self._staged_live + 1, self.limits.subscriptions_max
@@ -444,21 +448,21 @@ class Staging:
         overlay = self._overlay
         if staged[-1].change.version == self.next_version - 1:  # nothing else is staged
             overlay.clear()
-            self.room, self._staged_live = NO_COUNTS, 0
+            self.reserved, self._staged_live = NO_COUNTS, 0
             return
         changes = [entry.change for entry in staged]
         self._staged_live -= sum([ADDED[change.operation] for change in changes])
         for change in changes:
             if overlay.get(change.subscription_id) is change:
                 del overlay[change.subscription_id]
-        rooms = [entry.room for entry in staged if entry.room is not NO_COUNTS]
-        taken = map(sum, zip(NO_COUNTS, *rooms, strict=True))
-        self.room = CatalogueCounts(*map(sub, self.room, taken))
+        reservations = [entry.reserved for entry in staged if entry.reserved is not NO_COUNTS]
+        taken = map(sum, zip(NO_COUNTS, *reservations, strict=True))
+        self.reserved = CatalogueCounts(*map(sub, self.reserved, taken))
 
     def forget(self, version: int) -> None:
         """Discard all staged changes; `version` is the last applied one."""
         self._staged.clear()
-        self.room = NO_COUNTS
+        self.reserved = NO_COUNTS
         self._staged_live = 0
         self._overlay.clear()
         self.next_version = version + 1

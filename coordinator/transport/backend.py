@@ -73,7 +73,7 @@ class Backend:
         self._children: dict[int | None, Child] = {}
         self._child_of: dict[bytes, int | None] = {}  # by the identity on the socket
         self._due: dict[int | None, float] = {}
-        self._gentle: set[int | None] = set()  # workers to start at low priority
+        self._low_priority: set[int | None] = set()  # workers to start at low priority
         self._places: dict[int | None, int] = {}
         self._handlers: dict[int | None, ChildHandler] = {}
         self.pinned: dict[int, int | None] = {}
@@ -84,13 +84,13 @@ class Backend:
         """Route a child's messages and death to a dedicated handler."""
         self._handlers[child] = handler
 
-    def spawn(self, child: int | None, at_s: float, gently: bool = False, place: int = 0) -> None:
+    def spawn(self, child: int | None, at_s: float, low_priority: bool = False, place: int = 0) -> None:
         """Start this child at a monotonic time (at the next `spawn_due` after it).
 
-        `gently` starts a worker at low priority; `place` is its position in the pool.
+        `low_priority` starts a worker at low priority; `place` is its position in the pool.
         """
         self._due[child], self._places[child] = at_s, place
-        self._gentle.add(child) if gently else self._gentle.discard(child)
+        self._low_priority.add(child) if low_priority else self._low_priority.discard(child)
 
     def spawn_due(self, now_s: float) -> Iterator[int]:
         """Start the children that are due; yield the workers among them."""
@@ -99,15 +99,15 @@ class Backend:
                 continue
             del self._due[child]
             arguments = ["--endpoint", self._endpoint]
-            is_worker, gently = child is not None and child >= 0, child in self._gentle
+            is_worker, low_priority = child is not None and child >= 0, child in self._low_priority
             if is_worker and child is not None:
                 arguments += ["--worker", str(child)]
                 if self._places[child] < len(self._cpus):
                     arguments += ["--cpu", str(self._cpus[self._places[child]])]
-                arguments += ["--gently"] if gently else []
+                arguments += ["--gently"] if low_priority else []
             try:
                 niceness = TUNER_NICENESS if child is TUNER else WORKER_NICENESS
-                started = Child(_module(child), arguments, niceness, gently)
+                started = Child(_module(child), arguments, niceness, low_priority)
             except OSError as error:  # out of resources: retry later
                 log.error(
                     "%s cannot be started: %s; check the process, file and memory limits. Retrying in %g s",
@@ -132,7 +132,7 @@ class Backend:
         """Cancel a pending start and drop the child's state."""
         self._due.pop(child, None)
         self._places.pop(child, None)
-        self._gentle.discard(child)
+        self._low_priority.discard(child)
         self.pinned.pop(child, None)
 
     def pid(self, child: int | None) -> int | None:

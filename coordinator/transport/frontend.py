@@ -76,7 +76,7 @@ class Frontend:
             self.socket.setsockopt(option, value)
         bind(self.socket, endpoints)
         self.dropped_replies = 0
-        self._together: set[bytes] = set()
+        self._multipart_peers: set[bytes] = set()
         self.unread = SendBacklog()
 
     def receive(self) -> Iterator[tuple[bytes, Message | PublishRequest | PubSubError]]:
@@ -100,12 +100,12 @@ class Frontend:
         except ConnectionError:
             self.dropped_replies += 1
 
-    def takes_together(self, identity: bytes, on: bool) -> None:
+    def allow_multipart(self, identity: bytes, on: bool) -> None:
         """Record that a connection accepts multipart replies; only an optimisation."""
-        if len(self._together) >= MULTIPART_PEERS_MAX:
-            self._together.clear()
+        if len(self._multipart_peers) >= MULTIPART_PEERS_MAX:
+            self._multipart_peers.clear()
         if on:
-            self._together.add(identity)
+            self._multipart_peers.add(identity)
 
     def send_all(self, answers: Sequence[tuple[bytes, list[Buffer]]]) -> None:
         """Send replies, combining small ones for connections that accept multipart replies."""
@@ -113,12 +113,12 @@ class Frontend:
             self.send(*answers[0])
             return
         shared: dict[bytes, list[list[Buffer]]] = {}
-        room: dict[bytes, int] = {}
+        free_bytes: dict[bytes, int] = {}
         for identity, frames in answers:
-            if identity in self._together:
+            if identity in self._multipart_peers:
                 size_bytes = sum(map(len, frames))
-                if size_bytes <= room.get(identity, REPLIES_SIZE_BYTES_MAX):
-                    room[identity] = room.get(identity, REPLIES_SIZE_BYTES_MAX) - size_bytes
+                if size_bytes <= free_bytes.get(identity, REPLIES_SIZE_BYTES_MAX):
+                    free_bytes[identity] = free_bytes.get(identity, REPLIES_SIZE_BYTES_MAX) - size_bytes
                     shared.setdefault(identity, []).append(frames)
                     continue
             self.send(identity, frames)
@@ -174,15 +174,15 @@ def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSub
     except PubSubError as error:
         error.fields.setdefault("request", "")
         return [error]
-    return [_checked(frames)] if several is None else [_publication(one) for one in several]
+    return [_parse_other(frames)] if several is None else [_parse_part(one) for one in several]
 
 
-def _publication(frames: list[Buffer]) -> PublishRequest | PubSubError:
+def _parse_part(frames: list[Buffer]) -> PublishRequest | PubSubError:
     """Parse one part of a multipart request; only publishes are allowed, to bound its cost."""
     publish = parse_publish(frames)
     if publish is not None:
         return publish
-    found = _checked(frames)
+    found = _parse_other(frames)
     if isinstance(found, PubSubError):
         return found
     return ProtocolError(
@@ -190,7 +190,7 @@ def _publication(frames: list[Buffer]) -> PublishRequest | PubSubError:
     )
 
 
-def _checked(frames: list[Buffer]) -> Message | PubSubError:
+def _parse_other(frames: list[Buffer]) -> Message | PubSubError:
     """Parse a request other than publish; return it or its error."""
     request = ""
     try:

@@ -150,7 +150,7 @@ class CatalogueCompactor:
         self._registry.finish_move(move)
         self._move = self._build = None
         self._moved()
-        instructions = self._scheduler.let_go()
+        instructions = self._scheduler.release_held()
         self.moves += 1
         self._leftovers, self._is_settling = old.take_dictionaries(), True
         old.close()

@@ -62,7 +62,7 @@ class LayoutBuildService:
         else:
             self.resources.slab.release(batch.chunk_idx)
 
-    def told(self, message: wire.FromTuner, now_s: float) -> None:
+    def on_tuner_message(self, message: wire.FromTuner, now_s: float) -> None:
         """Handle a message from the tuner."""
         tuner = self.tuner
         match message:
@@ -75,7 +75,7 @@ class LayoutBuildService:
             case wire.Measured(constants):
                 tuner.constants = constants
             case wire.SampleTaken():
-                self.self_check.told(message)
+                self.self_check.on_sample(message)
                 chunk_idx = tuner.taken_back(message)
                 if chunk_idx is not None:
                     self.resources.slab.release(chunk_idx)
@@ -98,7 +98,7 @@ class LayoutBuildService:
         """Install a prebuilt layout as if the tuner had built it."""
         self.tuner.building = Build(built.generation, "layout folder", now_s)
         self.tuner.next_generation = built.generation + 1
-        self.told(built, now_s)
+        self.on_tuner_message(built, now_s)
 
     def fold(self, clock_us: int, now_s: float) -> None:
         """Ask for a generation if one is due."""

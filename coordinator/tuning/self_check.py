@@ -61,7 +61,7 @@ class SelfCheck:
         moment = (counts.rows, counts.windows, batch.version, batch.now_us)
         return Check(event_idx, rows, *moment, self.row_count, batch.catalogue.name)
 
-    def told(self, message: SampleTaken) -> None:
+    def on_sample(self, message: SampleTaken) -> None:
         """Count a check; a difference is an alarm."""
         if not message.checked_rows:
             return

@@ -152,7 +152,7 @@ class RuntimeSettings:
         tables = self._settings.tables
         self.backend.send_tuner(Tune(_thresholds(self._settings), tables, path))
 
-    def told(self) -> dict[str, Any]:
+    def status(self) -> dict[str, Any]:
         """Return all current settings and which of them are overridden.
 
         ``auto`` means derived from measured costs.

@@ -49,7 +49,7 @@ def tell(
     def json_of(idxs: list[int]) -> list[bytes]:
         return [orjson.dumps(str(idx).ljust(size)) for idx in idxs]
 
-    desk.tell(offsets, refused, "p", "b", json_of, now_s)
+    desk.notify(offsets, refused, "p", "b", json_of, now_s)
 
 
 @given(

@@ -57,12 +57,14 @@ def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_chang
 
 def test_gentle_work_is_done_at_low_priority_and_nothing_else_is() -> None:
     before = os.getpriority(os.PRIO_PROCESS, 0)
-    found = process.gently(lambda: (os.getpriority(os.PRIO_PROCESS, 0), threading.current_thread()))
+    found = process.run_at_low_priority(
+        lambda: (os.getpriority(os.PRIO_PROCESS, 0), threading.current_thread())
+    )
     assert found[0] == max(before, process.BACKGROUND_NICENESS)
     assert found[1] is not threading.current_thread()
     assert os.getpriority(os.PRIO_PROCESS, 0) == before
     with pytest.raises(ZeroDivisionError):
-        process.gently(lambda: 1 // 0)
+        process.run_at_low_priority(lambda: 1 // 0)
 
 
 GENTLE_MODULE = """

@@ -202,14 +202,18 @@ class Outbox:
     # ---- publications --------------------------------------------------------------------------
 
     def stage(
-        self, publisher: str, batch_id: str, told: Mapping[str, Sequence[tuple[int, int]]], size_bytes: int
+        self,
+        publisher: str,
+        batch_id: str,
+        events_by_owner: Mapping[str, Sequence[tuple[int, int]]],
+        size_bytes: int,
     ) -> Staged | None:
         """Queue the notifications of a publication, pending commit.
 
         Parameters
         ----------
         publisher, batch_id : str
-        told : mapping of str to sequence of (int, int)
+        events_by_owner : mapping of str to sequence of (int, int)
             By owner: index of each event, ascending, and about how many bytes it takes.
         size_bytes : int
             Of the record's body.
@@ -222,7 +226,7 @@ class Outbox:
         known = self._known.get((publisher, batch_id), {})
         record = Record(self._next_record, size_bytes)
         stored: list[StoredShare] = []
-        for owner, events in told.items():
+        for owner, events in events_by_owner.items():
             for receiver in self.receivers.of(owner):
                 if not receiver.is_open:
                     continue
@@ -284,8 +288,8 @@ class Outbox:
 
     def next_push(self, receiver: Receiver) -> Push | None:
         """Return what a receiver is to be sent now, if anything."""
-        room = receiver.window - (receiver.pushed - receiver.head)
-        if receiver.identity is None or receiver.is_blocked or room <= 0:
+        credit = receiver.window - (receiver.pushed - receiver.head)
+        if receiver.identity is None or receiver.is_blocked or credit <= 0:
             return None
         queue = receiver.queue
         while receiver.cursor < len(queue):
@@ -298,7 +302,7 @@ class Outbox:
         if receiver.cursor == len(queue) or not queue[receiver.cursor].record.is_committed:
             return None
         share = queue[receiver.cursor]
-        count = min(room, share.last - receiver.pushed + 1)
+        count = min(credit, share.last - receiver.pushed + 1)
         return Push(receiver, share.record.number, receiver.pushed, count)
 
     def upcoming(self, receiver: Receiver, count: int, size_bytes: int) -> list[int]:

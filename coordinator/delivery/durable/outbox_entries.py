@@ -37,7 +37,7 @@ class Body(msgspec.Struct, array_like=True):
     events: list[tuple[int, bytes]]
     parts: dict[str, list[Entry]]
 
-    def told(self) -> dict[str, list[tuple[int, int]]]:
+    def events_by_owner(self) -> dict[str, list[tuple[int, int]]]:
         """Return each owner's event indices and approximate sizes, for `Outbox.stage`."""
         found = {}
         for owner, entries in self.parts.items():

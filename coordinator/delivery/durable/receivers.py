@@ -136,7 +136,7 @@ class Receivers:
 
     def connected(self) -> list[Receiver]:
         """Return the receivers that have a connection."""
-        return [receiver for told in self._by_identity.values() for receiver in told]
+        return [receiver for attached in self._by_identity.values() for receiver in attached]
 
     def enter(self, receiver: Receiver) -> None:
         """Add a receiver of a new number and a new name."""
@@ -170,9 +170,9 @@ class Receivers:
         if identity is None or receiver.identity != identity:
             return
         receiver.identity = None
-        told = self._by_identity[identity]
-        told.remove(receiver)
-        if not told:
+        attached = self._by_identity[identity]
+        attached.remove(receiver)
+        if not attached:
             del self._by_identity[identity]
 
     def gone(self, identity: bytes) -> None:

@@ -171,8 +171,8 @@ class DurableService:
         if before is not None:
             self._sender.end(receiver, before, "taken_over")
         self._sender.wake(receiver)
-        told = {"owner": receiver.owner, "durable": receiver.name}
-        return {**told, "number": receiver.number, "sequence": receiver.acked + 1}
+        names = {"owner": receiver.owner, "durable": receiver.name}
+        return {**names, "number": receiver.number, "sequence": receiver.acked + 1}
 
     # ---- publications --------------------------------------------------------------------------
 
@@ -205,7 +205,7 @@ class DurableService:
                 remedy="Retry after `retry_after_s`.",
                 retry_after_s=BUSY_RETRY_AFTER_S,
             )
-        staged = self.outbox.stage(publisher, batch_id, body.told(), len(encoded))
+        staged = self.outbox.stage(publisher, batch_id, body.events_by_owner(), len(encoded))
         if staged is None:
             return 0
         shares = encode_shares(staged.shares)

@@ -96,8 +96,8 @@ def _spent_ns(clock: Callable[[], int], work: Callable[[], None]) -> int:
 def _push(socket: Any, identity: bytes, messages: int) -> None:
     """Unicast `messages` notifications."""
     for sequence in range(messages):
-        told = {"event_index": 0, "sequence": sequence, "handles": [sequence], "ids": ["one"]}
-        body = [{**told, "event": orjson.Fragment(EVENT)}]
+        notification = {"event_index": 0, "sequence": sequence, "handles": [sequence], "ids": ["one"]}
+        body = [{**notification, "event": orjson.Fragment(EVENT)}]
         fields = {"owner": "owner", "publisher": "p", "batch_id": "b", "dropped": 0, "events": body}
         socket.send_multipart([identity, *notify_frames(fields)])
     time.sleep(REST_S)

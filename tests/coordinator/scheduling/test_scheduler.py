@@ -125,7 +125,7 @@ def test_a_new_worker_maps_the_catalogue_of_the_batches_that_wait() -> None:
     scheduler.batch_accepted(((), 0, 0), 0, 0.0)
     scheduler.layout_built(1, "layout1", (0,), 0, [1.0], "catalogue2")
     scheduler.layout_attached(0, 1, 0.0)
-    assert scheduler.let_go() == [GenerationPublished(1)]
+    assert scheduler.release_held() == [GenerationPublished(1)]
     scheduler.worker_died(0, 0, 0.0)
     scheduler.worker_spawned(0, 1.0)
     now = msgspec.structs.replace(SETUP, catalogue_segment="catalogue2")

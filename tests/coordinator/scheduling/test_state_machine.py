@@ -235,7 +235,7 @@ class SchedulerMachine(RuleBasedStateMachine):
         if is_given_up:
             self.carry_out(self.scheduler.withdraw())
         elif self.scheduler.is_mapped:
-            self.carry_out(self.scheduler.let_go())
+            self.carry_out(self.scheduler.release_held())
             assert self.published[-1] == held, "the catalogue has moved and its generation is not in force"
 
     @rule(worker_idx=st.integers(0, WORKERS_MAX - 1), page_count=st.integers(1, 3), refuse=st.booleans())

@@ -1,4 +1,4 @@
-"""What operators set: kept, told, taken back; nothing changes that cannot be kept."""
+"""What operators set: kept, reported, taken back; nothing changes that cannot be kept."""
 
 from __future__ import annotations
 
@@ -46,37 +46,37 @@ class Parts:
 
 def test_what_is_set_holds_at_the_next_start_and_can_be_taken_back(tmp_path: Path) -> None:
     first = Parts(tmp_path, self_check_rows=7)
-    assert first.knobs.told()["set"] == [] and first.self_check.row_count == 7
+    assert first.knobs.status()["set"] == [] and first.self_check.row_count == 7
     first.knobs.set("bm_max", 5000)
     first.knobs.set("self_check_rows", 3)
     assert first.said[-1].thresholds.bm_max == 5000.0
 
     second = Parts(tmp_path, self_check_rows=9)
-    told = second.knobs.told()
-    assert told["bm_max"] == 5000.0 and told["set"] == ["bm_max", "self_check_rows"]
-    assert second.self_check.row_count == told["self_check_rows"] == 3
+    status = second.knobs.status()
+    assert status["bm_max"] == 5000.0 and status["set"] == ["bm_max", "self_check_rows"]
+    assert second.self_check.row_count == status["self_check_rows"] == 3
     second.knobs.tell_tuner()
     assert second.said[-1].thresholds.bm_max == 5000.0
     second.knobs.set("bm_max", None)
     second.knobs.set("self_check_rows", None)
-    told = second.knobs.told()
-    assert told["bm_max"] == "auto" and told["self_check_rows"] == 9 and told["set"] == []
+    status = second.knobs.status()
+    assert status["bm_max"] == "auto" and status["self_check_rows"] == 9 and status["set"] == []
     assert Parts(tmp_path, self_check_rows=5).self_check.row_count == 5
 
 
 def test_groups_and_when_events_go_to_them_are_set(tmp_path: Path) -> None:
     first = Parts(tmp_path)
-    told = first.knobs.told()
-    assert told["multicast_threshold"] == "auto" and told["multicast_groups"] == GROUPS_DEFAULT
+    status = first.knobs.status()
+    assert status["multicast_threshold"] == "auto" and status["multicast_groups"] == GROUPS_DEFAULT
     assert first.groups.group_count == GROUPS_DEFAULT and first.multicast.rule == MulticastRule()
     first.knobs.set("multicast_threshold", 0.15)
     first.knobs.set("multicast_groups", 7)
     assert first.multicast.rule == MulticastRule(0.15) and first.groups.group_count == 7
 
     second = Parts(tmp_path)
-    assert second.knobs.told()["multicast_threshold"] == 0.15 and second.groups.group_count == 7
+    assert second.knobs.status()["multicast_threshold"] == 0.15 and second.groups.group_count == 7
     second.knobs.set("multicast_threshold", None)
-    assert second.multicast.rule == MulticastRule() and second.knobs.told()["multicast_threshold"] == "auto"
+    assert second.multicast.rule == MulticastRule() and second.knobs.status()["multicast_threshold"] == "auto"
     for name, value in (("multicast_threshold", 1.5), ("multicast_groups", -1), ("multicast_groups", 2_000)):
         with pytest.raises(LimitError, match=name):
             second.knobs.set(name, value)
@@ -88,18 +88,18 @@ def test_groups_and_when_events_go_to_them_are_set(tmp_path: Path) -> None:
 
 def test_the_tree_setting_is_still_accepted_and_stored(tmp_path: Path) -> None:
     first = Parts(tmp_path)
-    assert first.knobs.told()["tree"] == "auto"
+    assert first.knobs.status()["tree"] == "auto"
     first.knobs.tell_tuner()
-    assert describe_settings(first.knobs.told())["tree"] == "auto (default)"
+    assert describe_settings(first.knobs.status())["tree"] == "auto (default)"
     for value, word in ((0, "off"), (1, "on")):
         first.knobs.set("tree", value)
-        assert first.knobs.told()["tree"] == value
-        assert describe_settings(first.knobs.told())["tree"] == f"{word} (set)"
+        assert first.knobs.status()["tree"] == value
+        assert describe_settings(first.knobs.status())["tree"] == f"{word} (set)"
     second = Parts(tmp_path)
     second.knobs.tell_tuner()
-    assert second.knobs.told()["tree"] == 1
+    assert second.knobs.status()["tree"] == 1
     second.knobs.set("tree", None)
-    assert second.knobs.told()["tree"] == "auto"
+    assert second.knobs.status()["tree"] == "auto"
     with pytest.raises(ProtocolError, match="whole"):
         second.knobs.set("tree", 0.5)
     with pytest.raises(LimitError, match="tree"):
@@ -114,12 +114,12 @@ def test_tables_stay_frozen_after_a_start(tmp_path: Path) -> None:
     first.tuner.summary = {"subscriptions": 10, "tables": []}
     first.knobs.freeze(True)  # again: they are frozen already
     second = Parts(tmp_path)
-    assert second.knobs.told()["frozen"] is True
+    assert second.knobs.status()["frozen"] is True
     second.knobs.tell_tuner()
     assert second.said[-1].frozen == FROZEN
     second.knobs.freeze(False)
-    assert second.said[-1].frozen is None and second.knobs.told()["frozen"] is False
-    assert Parts(tmp_path).knobs.told()["frozen"] is False
+    assert second.said[-1].frozen is None and second.knobs.status()["frozen"] is False
+    assert Parts(tmp_path).knobs.status()["frozen"] is False
 
 
 def test_where_there_are_no_tables_yet_those_of_the_first_layout_are_frozen(
@@ -150,7 +150,7 @@ def failing(*_: Any) -> None:
 def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
     parts = Parts(tmp_path)
     parts.knobs.set("rp_min", 10)
-    before = parts.knobs.told()
+    before = parts.knobs.status()
     (tmp_path / f"{SETTINGS_FILE}.part").mkdir()  # in the way of what is written
     with pytest.raises(StoreError, match="could not be saved"):
         parts.knobs.set("bm_max", 1)
@@ -159,8 +159,8 @@ def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
     for name, value in (("bm_min", None), ("bm_max", "5"), ("self_check_rows", 1.5)):
         with pytest.raises(ProtocolError):
             parts.knobs.set(name, value)
-    assert parts.knobs.told() == before and len(parts.said) == 1
-    assert Parts(tmp_path).knobs.told() == before
+    assert parts.knobs.status() == before and len(parts.said) == 1
+    assert Parts(tmp_path).knobs.status() == before
 
 
 @pytest.mark.parametrize(
@@ -177,5 +177,5 @@ def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
 def test_a_start_goes_on_without_settings_that_it_does_not_understand(tmp_path: Path, content: bytes) -> None:
     (tmp_path / SETTINGS_FILE).write_bytes(content)
     parts = Parts(tmp_path)
-    assert parts.knobs.told()["set"] == [] and not parts.knobs.told()["frozen"]
+    assert parts.knobs.status()["set"] == [] and not parts.knobs.status()["frozen"]
     assert (tmp_path / SETTINGS_FILE).read_bytes() == content

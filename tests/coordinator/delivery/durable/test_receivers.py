@@ -397,4 +397,4 @@ def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_wai
     desk = with_only(PublishHandler, resources=resources)
     desk.kept(7, None)
     desk.kept(8, StoreError("no room"))
-    assert not desk._held
+    assert not desk._awaiting_commit
