@@ -1,14 +1,15 @@
 # Every target does its own set-up: Python 3.11 or later, with its venv module, is all that must be there.
 #
-#   make demo    install and run the flights demonstration       make test     the tests
-#   make matchers lint types docs-check kernels wheel-check      what .ci/run adds to them
+#   make demo    install and run the flights demonstration       make test     the quick tests
+#   make test-all             make test, then make test-long: Spark, restarts, faults, benchmarks, the papers' matchers
+#   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
 #   make faults MINUTES=2     kill processes of a cluster under load, check every answer
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       compare the event scanner with the plain decoder, bounds checks on
 #   make peers                speed beside event-ruler and quamina (needs JDK, Maven, Go, npm); PEERS_FLAGS=--help
-#   make slow                 the tests that take long or much memory
-#   make matchers             the tests of the papers' matchers and experiments, which make test leaves out
+#   make slow                 the tests that take minutes or gigabytes; not part of make test-all
+#   make matchers             only the tests of the papers' matchers and experiments
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
 #
@@ -17,7 +18,8 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
-.PHONY: peers demo test test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
+.NOTPARALLEL:
+.PHONY: peers demo test test-long test-all test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -47,12 +49,17 @@ demo: $(VENV)/.installed-demo
 
 # Three on two processors: many tests wait for processes.
 test: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "not slow" $(addprefix --ignore=,$(MATCHER_TESTS) $(EXPERIMENT_TESTS)) $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -n 3 -m "not long and not slow" $(PYTEST_FLAGS)
+
+test-long: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -n 3 -m "long and not slow" $(PYTEST_FLAGS)
+
+test-all: test test-long
 
 # A new environment each time: pip would keep any installed version that is still in range.
 test-latest:
 	rm -rf $(LATEST_VENV)
-	$(MAKE) test VENV=$(LATEST_VENV) CONSTRAINTS=
+	$(MAKE) test-all VENV=$(LATEST_VENV) CONSTRAINTS=
 
 # One file for all supported Pythons. With UPGRADE= the pins that still fit are kept.
 constraints: | $(BIN)/python
@@ -113,12 +120,11 @@ docs-check: $(VENV)/.installed-dev
 	$(BIN)/python -m pubsub_cluster.cli.python_reference --check
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures --check
 
-# The same tests three ways: as plain Python under coverage, compiled, and compiled with bounds checks.
+# The kernel tests as plain Python under coverage, then with bounds checks; test-all runs them compiled as usual.
 # Coverage is taken of the same examples every time: what chance finds is no measure.
 kernels: $(VENV)/.installed-dev
 	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels --omit='*/kernels/_*.py' -m pytest -q $(KERNEL_TESTS)
 	$(BIN)/coverage report --show-missing --fail-under=$(KERNEL_COVERAGE)
-	$(BIN)/python -m pytest -q $(KERNEL_TESTS)
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m pytest -q $(KERNEL_TESTS)
 
 matcher-kernels: $(VENV)/.installed-dev

@@ -37,6 +37,7 @@ ALONE_VARIABLE = "PUBSUB_CLUSTER_TESTS_ALONE"
 SPARK_FIXTURE = "spark"
 MATCHER_TESTS = ("algorithms", "reproductions")
 ROOT = Path(__file__).parent.parent
+LONG_FOLDERS = [ROOT / "tests" / name for name in ("algorithms", "benchmarks", "faults")]
 LEAVE_S_MAX = 30.0
 CLIENT_TIMEOUT_S = 120.0
 CLUSTER_TEST_S_MAX = 400  # starts of several processes, and a keeper with the lowest priority of all
@@ -71,10 +72,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that share Spark's session; be patient with those that start clusters."""
+    """Mark Spark tests and long suites, and give tests with clusters a longer timeout."""
     for item in items:
         if SPARK_FIXTURE in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.spark)
+        if item.get_closest_marker("spark") or any(map(item.path.is_relative_to, LONG_FOLDERS)):
+            item.add_marker(pytest.mark.long)
         if item.get_closest_marker("cluster") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(CLUSTER_TEST_S_MAX))
 

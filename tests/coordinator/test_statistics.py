@@ -111,6 +111,7 @@ def test_they_are_in_force_until_they_are_cleared(
 
 
 @pytest.mark.cluster
+@pytest.mark.long
 def test_a_cluster_chooses_tables_by_them(tmp_path: Path, tmp_data_dir: Path) -> None:
     """After a start too; what cannot be imported changes nothing."""
     with Cluster(data_dir=tmp_data_dir) as cluster, cluster.client() as client:

@@ -51,6 +51,7 @@ def test_a_short_script_does_not_import_the_compiler(tmp_path: Path) -> None:
 
 
 @needs_jit
+@pytest.mark.long
 def test_a_child_compiles_what_is_missing(tmp_path: Path) -> None:
     run_matching_kernels()
     left_out = shutil.ignore_patterns("keep_visible-*", "*.tmp")

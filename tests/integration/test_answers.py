@@ -104,6 +104,7 @@ def test_like_the_naive_matcher(client: Client, data: st.DataObject) -> None:
 
 @SETTINGS
 @given(data=st.data())
+@pytest.mark.long
 def test_like_the_naive_matcher_with_declared_domains(declared_client: Client, data: st.DataObject) -> None:
     expressions = data.draw(st.lists(strategies.expressions(DECLARED), min_size=1, max_size=6))
     events = data.draw(st.lists(strategies.events(DECLARED, refusable=True), min_size=1, max_size=5))

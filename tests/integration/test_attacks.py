@@ -26,7 +26,7 @@ from pubsub_cluster.protocol.messages import MAGIC
 from tests.integration.test_requests import publish_header, raw_request
 from tests.support.clusters import wait_until
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

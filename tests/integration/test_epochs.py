@@ -19,7 +19,7 @@ from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from tests.support.clusters import next_generation, wait_until
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.long]
 TURNS, TUNER_DIES, WORKER_DIES = 90, 30, 60
 MOVES, MOST_S = 3, 90.0  # epochs that must have been moved to: a quick machine takes more turns for them
 PAUSE_S = 0.005  # of the watcher: answers are to be checked, not processors to be kept busy

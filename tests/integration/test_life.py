@@ -23,7 +23,7 @@ from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.segments.owner import list_segments
 from tests.support.clusters import next_generation, wait_until
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.long]
 EVENTS_PER_BATCH = 200
 
 

@@ -147,6 +147,7 @@ def test_who_joins_late_and_who_takes_no_records_hears_everything_once(cluster: 
             assert not any(one.dropped for one in heard) and listener.ordering.repeated_count == 0
 
 
+@pytest.mark.long
 def test_a_restart_is_survived(tmp_data_dir: Path) -> None:
     with Client(tmp_data_dir) as ears:
         with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:

@@ -99,6 +99,7 @@ def test_closing_ends_what_is_on_its_way(cluster: Cluster) -> None:
         assert client.publish([{"x": 1}]).match_count == 1
 
 
+@pytest.mark.long
 def test_what_is_on_its_way_survives_a_restart(tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "SILENCE_S", 0.2)
     with Cluster(tmp_data_dir) as cluster, cluster.client() as client:

@@ -19,7 +19,7 @@ from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
 from tests.support.shared_data import SIGMA_RULES, WINDOWS_EVENTS, needs_events, needs_rules, sigma_rule_set
 
-pytestmark = pytest.mark.xdist_group("sigma")
+pytestmark = [pytest.mark.xdist_group("sigma"), pytest.mark.long]
 Triple = tuple[str, str, int]
 
 

@@ -25,7 +25,7 @@ from tests.support.sigma_oracle import Oracle, atoms, flat, raw_pattern
 REAL_EVENT_STRIDE = 3_001
 MADE_EVENTS_PER_RULE = 6
 
-pytestmark = [needs_rules, pytest.mark.xdist_group("sigma")]
+pytestmark = [needs_rules, pytest.mark.xdist_group("sigma"), pytest.mark.long]
 
 
 @cache

@@ -47,7 +47,7 @@ with Cluster(pin=False) as cluster, cluster.client(timeout_s=120) as client:
     check(client)
 """
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.timeout(900), pytest.mark.long]
 
 
 def python(*arguments: str, cache: Path | None = None) -> subprocess.CompletedProcess[str]:

@@ -210,6 +210,7 @@ def test_where_the_pipeline_cannot_run_the_demonstration_says_so(monkeypatch: py
 
 
 @pytest.mark.cluster
+@pytest.mark.long
 def test_whole_demonstration_with_a_killed_worker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     killed: list[int] = []

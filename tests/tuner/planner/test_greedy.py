@@ -195,6 +195,7 @@ def test_greedy_finds_the_optimum_of_a_plain_case() -> None:
     assert choose_configuration(problem).tables == best
 
 
+@pytest.mark.long
 def test_space_bound_is_kept() -> None:
     problem = ht_problem(1_500)._replace(weight=50.0)
     sampled = sample_clauses(problem, choose_slices(problem), DEFAULT_CONSTANTS)
