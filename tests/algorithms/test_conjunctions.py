@@ -65,7 +65,7 @@ class Scan:
 
     @property
     def bytes(self) -> int:
-        return 0
+        return sum(column.nbytes for part in self.parts.values() for column in part)
 
 
 @given(case=cases(), data=st.data())

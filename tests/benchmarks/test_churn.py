@@ -58,13 +58,13 @@ def test_every_target_has_its_figure() -> None:
     assert not any(figure.target for figure in figures_of(found, "W0", 100_000))
 
 
-def test_the_longest_restart_counts() -> None:
+def test_restarts_are_reported_as_median_and_range() -> None:
     seconds = {"loaded": [4.0], "killed": [3.0, 6.0], "stopped": [2.0, 1.0]}
     figures = restart.figures_of(seconds, "W0", 1_000_000, 1)
     assert [(figure.value, figure.spread) for figure in figures] == [
         (4.0, ""),
-        (6.0, "3 to 6"),
-        (2.0, "1 to 2"),
+        (4.5, "3 to 6"),
+        (1.5, "1 to 2"),
     ]
     assert {figure.target for figure in figures} == {"<= 5"}
     assert not any(figure.target for figure in restart.figures_of(seconds, "W0", 100_000, 1))
