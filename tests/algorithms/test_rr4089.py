@@ -70,8 +70,10 @@ def test_all_lie_once_where_they_are_best_off(clusters: Clusters, event: Any, da
     bound = clusters.store.bound
     parts = [equalities_and_others(clusters, number) for number in range(bound)]
     gone = data.draw(st.lists(st.integers(0, bound - 1), unique=True) if bound else st.just([]), "gone")
+    # A removal changes the estimated selectivities but moves nothing: judge by those at placement.
+    nu = clusters.held.nu.copy()
     clusters.remove(np.array(gone, np.int32))
-    held = clusters.held
+    held = clusters.held._replace(nu=nu)
     found = reference.places(held)
     assert sorted(found) == [number for number in range(clusters.store.bound) if number not in gone]
     for number, (access, left) in found.items():

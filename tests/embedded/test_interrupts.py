@@ -41,7 +41,8 @@ def is_interrupted(call: Callable[[], object], line: int) -> bool:
     previous = sys.gettrace()
     sys.settrace(trace)
     try:
-        call()
+        # An interrupt in an `except` block can leave its exception set; a generator discards that state.
+        next(call() for _ in range(1))
     except KeyboardInterrupt:
         return True
     finally:
