@@ -4,6 +4,7 @@
 #   make test-all             make test, then make test-long: Spark, restarts, faults, benchmarks, the papers' matchers
 #   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
 #   make faults MINUTES=2     kill processes of a cluster under load, check every answer
+#   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       compare the event scanner with the plain decoder, bounds checks on
@@ -19,7 +20,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -49,12 +50,16 @@ demo: $(VENV)/.installed-demo
 
 # Three on two processors: many tests wait for processes.
 test: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "not long and not slow" $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -n 3 -m "not long and not slow and not integration" $(PYTEST_FLAGS)
 
 test-long: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "long and not slow" $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -n 3 -m "long and not slow and not integration" $(PYTEST_FLAGS)
 
 test-all: test test-long
+
+test-integration: $(VENV)/.installed-dev
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
+	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
 
 # A new environment each time: pip would keep any installed version that is still in range.
 test-latest:
