@@ -100,6 +100,8 @@ class JsonCompiler:
             raise _Fallback  # a tag may stand for any number of members
         if type(value) is list:
             self._nodes_left -= len(value)
+            if dict in map(type, value):
+                raise _Fallback  # a later fallback would charge its tags to the budget twice
         return self._read(obj)
 
     def _read(self, obj: dict[str, Any]) -> Literal | None:

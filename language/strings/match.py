@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import re2
 
+from pubsub_cluster.language.budget import spend_pattern
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.limits import (
     LIKE_SEGMENT_MAX,
@@ -328,6 +329,7 @@ def _like_with_stars(like: _Like) -> TextTest:
 
 
 def _compile_re2(pattern: str, ignore_case: bool) -> Any:
+    spend_pattern(pattern)
     try:
         compiled = re2.compile(pattern, _re2_options(ignore_case))
     except re2.error as refused:
@@ -338,6 +340,7 @@ def _compile_re2(pattern: str, ignore_case: bool) -> Any:
             seen=pattern,
             remedy="The syntax is RE2's: no back references, no look-around, bounded size.",
         ) from None
+    spend_pattern(pattern, compiled.programsize)
     check_limit(
         "pattern_steps_max",
         _steps(compiled, pattern, ignore_case),

@@ -24,6 +24,7 @@ import math
 import re
 from typing import Any, Final
 
+from pubsub_cluster.language.budget import spend_expansion
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import (
     COMPARISONS,
@@ -236,6 +237,7 @@ class _Reader:
         if count < 0:
             raise ExpressionError("the count of a `$seq` is negative", seen=body)
         check_node_count(self.node_count + list_node_count(count) - 1, self.limits)
+        spend_expansion(count)
         return [first + step * idx for idx in range(count)]
 
     def constant(self, value: Any) -> Constant:
@@ -275,7 +277,8 @@ class _Reader:
         check_limit(
             "string_size_bytes_max", size, self.string_size_max, "characters in `$str`", "Shorten the string."
         )
-        return "".join([text * count for text, count in pieces])
+        spend_expansion(size)
+        return "".join([text * count for text, count in pieces if text])
 
     def count(self, node_count: int) -> None:
         """Count nodes that are about to be read."""

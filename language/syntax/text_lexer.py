@@ -11,6 +11,7 @@ import enum
 import re
 from typing import Any, Final, NamedTuple
 
+from pubsub_cluster.language.budget import check_tokens
 from pubsub_cluster.language.errors import TextSyntaxError
 from pubsub_cluster.language.values import utf8_size_bytes
 
@@ -72,7 +73,7 @@ _TOKEN: Final = re.compile(
       (?P<number>{NUMBER})
     | (?P<infinity>-inf{WORD_END})
     | (?P<word>{BARE_NAME.pattern})
-    | (?P<quoted>"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|`(?:[^`\\]|\\.)*`)
+    | (?P<quoted>"(?:[^"\\]+|\\.)*+"|'(?:[^'\\]+|\\.)*+'|`(?:[^`\\]+|\\.)*+`)
     | (?P<sign><=|>=|!=|<>|[=<>()\[\],])
     | (?P<end>\Z)
     )""",
@@ -95,6 +96,8 @@ def tokens_of(text: str) -> list[Token]:
         start = found.start(group)
         tokens.append(_token(text, group, found[group], start))
         position = found.end()
+        if not len(tokens) % 1_024:
+            check_tokens(len(tokens))
     return tokens
 
 
