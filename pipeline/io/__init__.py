@@ -1,4 +1,4 @@
 """Reads and writes the pipeline's files.
 
-Start with `parquet_files`.
+Start with `listing`, which finds the input, and `frames`, which turns it into DataFrames.
 """
