@@ -44,6 +44,7 @@ from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
+from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, needs_layout_engine, reader_of
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
@@ -216,6 +217,7 @@ class Coordinator:
             is_publishing=self.publishing.is_in_use,
         )
         self.changes = self.change_handler.queue
+        self.changes.compile_with(Compiler(self.backend))
         self._listen_handler = ListenHandler(config=self.config, delivery=self.delivery, durable=self.durable)
         self._schema_handler = SchemaHandler(
             config=self.config,

@@ -8,7 +8,7 @@ distinguishes an invalid request from a cluster failure.
 from __future__ import annotations
 
 import json
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self
 
 SHOWN_DEPTH_MAX = 6
 SHOWN_ITEMS_MAX = 64
@@ -54,6 +54,11 @@ class PubSubError(Exception):
 
     def __reduce__(self) -> Any:
         return (error_from_dict, (self.to_dict(),))
+
+    def detached(self) -> Self:
+        """Drop the traceback and causes, which would keep a stored error's frames and inputs alive."""
+        self.__traceback__ = self.__context__ = self.__cause__ = None
+        return self
 
     def to_dict(self) -> dict[str, Any]:
         """Return the error as a JSON-serialisable dictionary."""

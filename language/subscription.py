@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
+from pubsub_cluster.language.budget import Budget
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
@@ -56,6 +57,16 @@ class ExpressionReader:
                 parse_text(given, self._schema, self._limits), self._schema, self._limits
             )
         return self._compiler.normal_form(given)
+
+    def supported(self, form: NormalForm) -> NormalForm:
+        """Return a form that was compiled elsewhere; a subclass may refuse it."""
+        return form
+
+
+def compile_within_budget(expression: bytes, schema: Schema, limits: Limits) -> NormalForm:
+    """Compile a new subscription's JSON-encoded expression, or raise `CallerError`."""
+    with Budget(limits):  # a new reader, because cached predicates would not be counted
+        return ExpressionReader(schema, limits).normalised(decoded(expression))
 
 
 def decoded(expression: bytes) -> Any:

@@ -20,9 +20,12 @@ from typing import Any
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
+from pubsub_cluster.coordinator.subscriptions.compiler import Compilation, Compiler
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.staging import Pace
 from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.coordinator.transport.reply_cache import defect
+from pubsub_cluster.language.budget import NotQuick
 from pubsub_cluster.language.errors import (
     BusyError,
     DuplicateIdError,
@@ -32,11 +35,15 @@ from pubsub_cluster.language.errors import (
     StoreError,
     UnknownIdError,
 )
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
 from pubsub_cluster.shm.files.change_groups import Change
 
 SLICE_S = 0.0025  # target staging time per slice; applying it takes about as long
 SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
+PASS_S_MAX = 0.01  # cuts short a slice of unusually slow items
 FIRST_SHARE, SHARE = 0.25, 0.5  # of the coordinator's time, beside other work
 GROUPS_OUTSTANDING_MAX = 64
 CHANGES_OUTSTANDING_MAX = 16_384
@@ -60,6 +67,13 @@ class ChangeRequest:
     results: list[dict[str, Any]] = field(default_factory=list)
     retained_max: int = 0
     made: list[tuple[int, Change]] = field(default_factory=list)  # new subscriptions, by their results
+    compilation: Compilation | None = None  # of the next item
+    slice_items_max: int = SLICE_ITEMS_MOST
+
+    @property
+    def is_compiling(self) -> bool:
+        """Whether the request waits for the compiler process."""
+        return self.compilation is not None and self.compilation.outcome is None
 
     @property
     def finished(self) -> bool:
@@ -113,9 +127,24 @@ class ChangeQueue:
         self._change_count = 0  # of these groups
         self._reports: deque[Committed] = deque()
         self._failed = False
+        self._current: ChangeRequest | None = None  # while it is staged
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
+
+    def compile_with(self, compiler: Compiler) -> None:
+        """Hand expensive expressions to `compiler`; only their own connection waits for them."""
+        self._registry.set_pace(Pace(PASS_S_MAX, functools.partial(self._compiled, compiler)))
+
+    def _compiled(self, compiler: Compiler, expression: bytes, schema: Schema, limits: Limits) -> NormalForm:
+        request = self._current
+        assert request is not None
+        known = request.compilation
+        if known is not None and known.expression == expression and known.schema is schema:
+            return known.form()
+        request.compilation = Compilation(expression, schema, limits)
+        compiler.submit(request.compilation)
+        raise NotQuick
 
     def submit(
         self, identity: bytes, key: tuple[str, ...], op: Op, items: Any, retained_max: Any = 0
@@ -173,7 +202,9 @@ class ChangeQueue:
     def busy(self) -> bool:
         """There is something to stage now."""
         is_full = len(self._groups) >= GROUPS_OUTSTANDING_MAX or self._change_count >= CHANGES_OUTSTANDING_MAX
-        return bool(self._queues) and not self._failed and not is_full
+        if not self._queues or self._failed or is_full:
+            return False
+        return not all(queue[0].is_compiling for queue in self._queues.values())
 
     def is_due(self, now_s: float, others_wait: bool) -> bool:
         """Return whether the throttle allows another slice."""
@@ -191,12 +222,16 @@ class ChangeQueue:
             self._throttle.end()
 
     def _work(self) -> None:
-        identity, queue = next(iter(self._queues.items()))
+        identity, queue = next(entry for entry in self._queues.items() if not entry[1][0].is_compiling)
         self._queues.move_to_end(identity)
         request = queue[0]
         if not self._recall_slice(request):
             begin_s, first = time.thread_time(), request.position
+            self._current = request
             self._stage_slice(request)
+            self._current = None
+            # Work on items beyond a cut is wasted, so the next slice does not look much further.
+            request.slice_items_max = 2 * (request.position - first + 1)
             if request.position - first == self._slice_items[request.op]:
                 self._fit_slices(request.op, time.thread_time() - begin_s)
         if request.position == len(request.items):
@@ -233,7 +268,8 @@ class ChangeQueue:
         first_result = len(request.results)
         changes: list[Change] = []
         unsure: list[int] = []  # results that depend on uncommitted changes
-        stop = min(request.position + self._slice_items[request.op], len(request.items))
+        count = min(self._slice_items[request.op], request.slice_items_max)
+        stop = min(request.position + count, len(request.items))
         if self._recalled is not None:
             stop = self._recalled.stop_before_known(request.op.value, request.key[-1], request.position, stop)
         for staged in self._registry.stage_many(request.op, request.items[request.position : stop]):
@@ -249,8 +285,9 @@ class ChangeQueue:
             else:  # an internal error fails only this item
                 log.error("a change failed", exc_info=staged)
                 result = {"ok": False, "error": defect("the change failed", staged).error_body()}
+                staged.__traceback__ = None
             request.results.append(result)
-        first_item, request.position = request.position, stop
+        first_item, request.position = request.position, len(request.results)
         group: _Group | None = None
         if changes:
             group = _Group(request, first_result, len(request.results) - first_result, len(changes))

@@ -53,7 +53,10 @@ class SupportedReader(ExpressionReader):
         ExpressionError
             The matcher does not support it; the error has its reason.
         """
-        form = super().normalised(given)
+        return self.supported(super().normalised(given))
+
+    def supported(self, form: NormalForm) -> NormalForm:
+        """Return `form`, or raise `ExpressionError` if the matcher does not support it."""
         reason = self.refusal(form)
         if reason is not None:
             raise ExpressionError(

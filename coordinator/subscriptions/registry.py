@@ -20,6 +20,7 @@ from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
 from pubsub_cluster.coordinator.subscriptions.staging import (
     Answer,
     LiveSubscription,
+    Pace,
     Staged,
     Staging,
     shape_of,
@@ -90,12 +91,16 @@ class Registry:
         return self._staging.subscribe(item)
 
     def stage_many(self, op: Op, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
-        """Stage a request's items; return a result or an exception for each."""
+        """Stage a request's items; return a result or an exception for each that the pace allows."""
         if op is Op.SUBSCRIBE:
             return self._staging.subscribe_many(items)
         if op is Op.UNSUBSCRIBE:
             return self._staging.unsubscribe_many(items)
         return self._staging.each(self._staging.update, items)
+
+    def set_pace(self, pace: Pace) -> None:
+        """Bound the time that `stage_many` takes."""
+        self._staging.pace = pace
 
     def stage_update(self, item: Any) -> tuple[Change, dict[str, Any]]:
         """Stage a new expression (and window) for a live subscription; it keeps its handle."""

@@ -7,6 +7,8 @@ if a commit fails.
 
 from __future__ import annotations
 
+import math
+import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from operator import add, sub
@@ -15,26 +17,30 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 
 from pubsub_cluster.coordinator.storage.change_log import ADDED
+from pubsub_cluster.language.budget import Budget, NotQuick, QuickBudget
 from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.errors import (
     DuplicateIdError,
     ExpressionError,
     LimitError,
+    PubSubError,
     SegmentError,
     UnknownIdError,
 )
 from pubsub_cluster.language.limits import Limits, check_limit
+from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
     ExpressionReader,
     Form,
+    compile_within_budget,
     decoded,
     encode_metadata,
     window_given,
 )
-from pubsub_cluster.language.values import check_name, utf8_size_bytes
+from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
@@ -42,7 +48,32 @@ from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDAT
 _SUBSCRIBE_KEYS = frozenset({"id", "expr", "owner", "valid_from", "valid_until", "metadata"})
 _UPDATE_KEYS = _SUBSCRIBE_KEYS - {"owner"}
 
+QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
+
 Answer: TypeAlias = dict[str, Any]
+
+
+class Pace(NamedTuple):
+    """How an event loop keeps staging short. A call for many items may then handle only the first ones.
+
+    Attributes
+    ----------
+    pass_s : float
+        Time after which a pass over the items stops.
+    compile : callable
+        Compiles an expensive expression, or raises `NotQuick` to stop before its item.
+    """
+
+    pass_s: float = math.inf
+    compile: Callable[[bytes, Schema, Limits], NormalForm] = compile_within_budget
+
+
+UNHURRIED = Pace()
+
+
+def _stored(error: Exception) -> Exception:
+    # Its traceback refers to the list of results, and the coordinator never collects old cycles.
+    return error.detached() if isinstance(error, PubSubError) else error
 
 
 def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
@@ -168,6 +199,7 @@ class Staging:
         self.limits = limits
         self.next_version = 1
         self.next_handle = 1
+        self.pace = UNHURRIED
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
         self._find_row = find_row
@@ -193,7 +225,9 @@ class Staging:
         list of (Change, dict) or Exception
             What `subscribe` returns or raises, item by item.
         """
-        forms, expressions = self._plain(items)
+        with QuickBudget(self.limits):
+            forms, expressions = self._plain(items)
+        items, until_s = items[: len(forms)], time.monotonic() + self.pace.pass_s
         plain = [number for number, form in enumerate(forms) if form is not None]
         reserved = self._reserve_plain([(items[n], forms[n], expressions[n]) for n in plain], len(items))
         staged_count = len(self._staged)
@@ -204,11 +238,15 @@ class Staging:
         for item, form, expression, row in zip(items, forms, expressions, rows, strict=True):
             try:
                 if form is None or reserved is None:
+                    if results and time.monotonic() > until_s:
+                        break
                     results.append(self.subscribe(item))
                 else:
                     results.append(self._subscribe_plain(item, form, expression, row))
+            except NotQuick:
+                break
             except Exception as error:
-                results.append(error)
+                results.append(_stored(error))
         if reserved is not None and len(self._staged) > staged_count:
             last = self._staged[-1]
             last.reserved = CatalogueCounts(*map(add, last.reserved, reserved))
@@ -226,7 +264,7 @@ class Staging:
                 try:
                     results.append(self.unsubscribe(name))
                 except Exception as error:
-                    results.append(error)
+                    results.append(_stored(error))
                 continue
             change = Change(self.next_version, UNSUBSCRIBE, handle, name, owner, None, None, None)
             self._stage(change, None)
@@ -238,11 +276,16 @@ class Staging:
     ) -> list[tuple[Change, Answer] | Exception]:
         """Call `stage` on each item, collecting results and exceptions."""
         results: list[tuple[Change, Answer] | Exception] = []
+        until_s = time.monotonic() + self.pace.pass_s
         for item in items:
+            if results and time.monotonic() > until_s:
+                break
             try:
                 results.append(stage(item))
+            except NotQuick:
+                break
             except Exception as error:
-                results.append(error)
+                results.append(_stored(error))
         return results
 
     def _plain(self, items: Sequence[Any]) -> tuple[list[Conjunction | None], list[bytes]]:
@@ -250,6 +293,7 @@ class Staging:
         read, size_bytes_max = self.expressions.conjunction, self.limits.name_size_bytes_max
         forms: list[Conjunction | None] = []
         expressions = []
+        until_s = time.monotonic() + self.pace.pass_s
         for item in items:
             form, expression = None, b""
             if type(item) is ChangeItem:
@@ -257,9 +301,14 @@ class Staging:
                 usual = type(name) is str and name.isascii() and len(name) <= size_bytes_max
                 if usual and (owner is msgspec.UNSET or (type(owner) is str and owner.isascii())):
                     expression = bytes(item.expr)
-                    form = read(expression)
+                    try:
+                        form = read(expression) if len(expression) <= QUICK_SIZE_BYTES_MAX else None
+                    except NotQuick:
+                        form = None
             forms.append(form)
             expressions.append(expression)
+            if time.monotonic() > until_s:
+                break
         return forms, expressions
 
     def _reserve_plain(
@@ -410,16 +459,25 @@ class Staging:
         if "expr" not in body:
             raise ExpressionError("the expression is missing", seen=sorted(body), remedy='Give it as "expr".')
         given = body["expr"]
-        if type(given) is msgspec.Raw:
-            expression = bytes(given)
-            form = self.expressions.conjunction(expression)
-            if form is not None:
-                return form, expression
-            given = decoded(expression)
-        elif type(given) is str and utf8_size_bytes(given) >= 0:
+        try:
             expression = msgspec.json.encode(given)
-            return self.expressions.conjunction(expression) or self.expressions.normalised(given), expression
-        return self.expressions.normalised(given), msgspec.json.encode(given)
+        except (TypeError, ValueError, RecursionError):
+            with Budget(self.limits):
+                self.expressions.normalised(given)  # raises a more specific error
+            raise
+        if len(expression) <= QUICK_SIZE_BYTES_MAX:
+            try:
+                with QuickBudget(self.limits):
+                    return self._quick_form(given, expression), expression
+            except NotQuick:
+                pass
+        return self.expressions.supported(self.pace.compile(expression, self.schema, self.limits)), expression
+
+    def _quick_form(self, given: Any, expression: bytes) -> Form:
+        reader = self.expressions
+        if type(given) is msgspec.Raw:
+            return reader.conjunction(expression) or reader.normalised(decoded(expression))
+        return (reader.conjunction(expression) if type(given) is str else None) or reader.normalised(given)
 
     def _reserve(self, change: Change, form: Form) -> CatalogueCounts:
         """Reserve catalogue space before the commit, so that applying the change cannot fail."""

@@ -15,7 +15,12 @@ import zmq
 
 from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, readable
 from pubsub_cluster.system.child_process import Child
-from pubsub_cluster.system.entry_points import RETAINER_MODULE, TUNER_MODULE, WORKER_MODULE
+from pubsub_cluster.system.entry_points import (
+    EXPRESSION_COMPILER_MODULE,
+    RETAINER_MODULE,
+    TUNER_MODULE,
+    WORKER_MODULE,
+)
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.tuner import messages as tuner_wire
@@ -28,6 +33,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 TUNER = None  # stands for the tuner where a worker index is expected
 RETAINER = -1  # and for the process that retains events
+COMPILER = -2  # and for the one that compiles expensive expressions
 WORKER_NICENESS = 5
 """Workers run below the single-threaded coordinator, which would otherwise get too little CPU for
 subscription changes when matching saturates all cores."""
@@ -50,7 +56,7 @@ class ChildMessage(NamedTuple):
 
 
 class Backend:
-    """Manages child processes, keyed by worker index, `TUNER` or `RETAINER`.
+    """Manages child processes, keyed by worker index, `TUNER`, `RETAINER` or `COMPILER`.
 
     Parameters
     ----------
@@ -198,6 +204,8 @@ class Backend:
         for child in list(self._children):
             if child is None:
                 self.send_tuner(tuner_wire.TunerShutdown())
+            elif child == COMPILER:
+                self.kill(child)  # it has no state
             elif child == RETAINER:
                 self.send(child, retainer_wire.encode(retainer_wire.RetainerShutdown()))
             else:
@@ -224,13 +232,14 @@ class Backend:
 
 
 def _module(child: int | None) -> str:
-    return {TUNER: TUNER_MODULE, RETAINER: RETAINER_MODULE}.get(child, WORKER_MODULE)
+    modules = {TUNER: TUNER_MODULE, RETAINER: RETAINER_MODULE, COMPILER: EXPRESSION_COMPILER_MODULE}
+    return modules.get(child, WORKER_MODULE)
 
 
 def _identity(child: int | None, process: Child) -> bytes:
-    kind = {TUNER: "t", RETAINER: "r"}.get(child, f"w{child}")
+    kind = {TUNER: "t", RETAINER: "r", COMPILER: "c"}.get(child, f"w{child}")
     return f"{kind}.{process.pid}".encode()
 
 
 def _name(child: int | None) -> str:
-    return {TUNER: "tuner", RETAINER: "retainer"}.get(child, f"worker {child}")
+    return {TUNER: "tuner", RETAINER: "retainer", COMPILER: "compiler"}.get(child, f"worker {child}")

@@ -44,7 +44,7 @@ from pubsub_cluster.protocol.multipart import (
 from pubsub_cluster.system.fault_points import fault_point
 
 SEND_QUEUE_MESSAGES_MAX = 1_000
-RECEIVE_QUEUE_MESSAGES_MAX = 1_000
+RECEIVE_QUEUE_MESSAGES_MAX = 32  # per connection; ZeroMQ counts messages, and each may be a full batch
 MESSAGES_PER_TURN = 256
 TURN_S = 0.002  # bounds receive time per iteration, so that worker results are not delayed
 MULTIPART_PEERS_MAX = 4_096
@@ -173,7 +173,7 @@ def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSub
         several = parse_requests(frames)
     except PubSubError as error:
         error.fields.setdefault("request", "")
-        return [error]
+        return [error.detached()]
     return [_parse_other(frames)] if several is None else [_parse_part(one) for one in several]
 
 
@@ -203,7 +203,7 @@ def _parse_other(frames: list[Buffer]) -> Message | PubSubError:
             raise ProtocolError("the header of a publish request cannot be read")
     except PubSubError as error:
         error.fields.setdefault("request", request)
-        return error
+        return error.detached()
     except Exception as error:  # bytes from outside must never stop the loop
         return ProtocolError("the message cannot be read", seen=repr(error), request=request)
     return message
