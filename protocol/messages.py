@@ -22,6 +22,7 @@ PROTOCOL_VERSION = 1
 FRAME_COUNT_MAX = 2 + 5 * 4096
 # Above this, putting buffers into one frame costs more than their frames do.
 PACKED_SIZE_BYTES_MAX = 4 << 20
+REPLY_FRAME_SIZE_BYTES_MAX = 1 << 28  # clients drop the connection on a larger frame
 # Allowance above `Limits.batch_size_bytes_max` for frames that are not batch buffers.
 FRAME_SLACK_BYTES = 1 << 16
 REQUEST_ID_SIZE_MAX = 256

@@ -15,7 +15,7 @@ import zmq
 
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.multicast import Record
 
 QUEUED_MESSAGES_MAX = 1_000
@@ -26,8 +26,6 @@ EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
 SELECT_DESCRIPTORS_MAX = 1_024
 COPIED_SIZE_BYTES_MAX = 1 << 19
 """Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
-# A reply's largest frame: eight bytes for each of 16 million matches.
-FRAME_SIZE_BYTES_MAX = 1 << 28
 
 
 class Transport:
@@ -147,7 +145,7 @@ class Transport:
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
-        socket.setsockopt(zmq.MAXMSGSIZE, FRAME_SIZE_BYTES_MAX)
+        socket.setsockopt(zmq.MAXMSGSIZE, REPLY_FRAME_SIZE_BYTES_MAX)
         try:
             socket.connect(self._endpoint)
         except (zmq.ZMQError, TypeError) as error:

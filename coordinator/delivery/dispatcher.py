@@ -14,7 +14,7 @@ import numpy as np
 import orjson
 
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService, check_record_size
 from pubsub_cluster.coordinator.delivery.multicast.sender import Bools, GroupLocator, Multicast
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listener, Listeners
@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.protocol.messages import Buffer, notify_frames
+from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, notify_frames
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 NOTIFIED_SIZE_BYTES_MAX = 32 << 20
@@ -174,8 +174,11 @@ class Dispatcher:
         self.sent += int(heard.sum())
         room_bytes = NOTIFIED_SIZE_BYTES_MAX
         chosen = np.flatnonzero(heard < self.listeners.listener_counts[notified.number])
+        sizes = _sizes(notified, catalogue, event_json) if len(chosen) else []
         for number, entries in _by_number(notified, chosen):
-            body, size_bytes = _body(notified, entries, catalogue, event_json)
+            size_bytes = sum([sizes[entry] for entry in entries])
+            fits = size_bytes <= room_bytes  # otherwise the notifications are only counted
+            body = _body(notified, entries, catalogue, event_json) if fits else [{}] * len(entries)
             alone = [one for one, entry in zip(body, entries, strict=True) if not gone[entry]]
             for listener in list(self.listeners.heard(number).listeners.values()):
                 has_joined = self.multicast.membership.has_joined(listener.identity, number)
@@ -197,6 +200,9 @@ class Dispatcher:
     ) -> int:
         """Store the notifications of owners with durable receivers."""
         assert self.durable is not None
+        kept = np.repeat(self.listeners.is_kept[notified.number], np.diff(notified.offsets))
+        rows = notified.rows[kept]
+        check_record_size(int(catalogue.id_sizes(rows).sum()) + 2 * len(rows))  # a cheap lower bound
         places: dict[int, int] = {}
         parts: dict[str, list[Entry]] = {}
         for number, entries in _by_number(notified, np.flatnonzero(self.listeners.is_kept[notified.number])):
@@ -246,10 +252,9 @@ def _by_number(notified: NotificationBatch, chosen: I8) -> Iterator[tuple[int, l
 
 def _body(
     notified: NotificationBatch, entries: list[int], catalogue: CatalogueReader, event_json: Texts
-) -> tuple[list[dict[str, Any]], int]:
-    """Return the events of a push and about how many bytes they take."""
+) -> list[dict[str, Any]]:
+    """Return the events of a push."""
     body: list[dict[str, Any]] = []
-    size_bytes = 0
     for entry in entries:
         event_idx = int(notified.event[entry])
         handles, ids = _matches(notified, entry, catalogue)
@@ -262,8 +267,17 @@ def _body(
                 "event": orjson.Fragment(event_json[event_idx]),
             }
         )
-        size_bytes += len(event_json[event_idx]) + MATCH_SIZE_BYTES * len(ids)
-    return body, size_bytes
+    return body
+
+
+def _sizes(notified: NotificationBatch, catalogue: CatalogueReader, event_json: Texts) -> list[int]:
+    """Return about how many bytes each notification takes."""
+    # Long ids count enough to keep a push within the frame that clients accept.
+    scale = REPLY_FRAME_SIZE_BYTES_MAX // NOTIFIED_SIZE_BYTES_MAX // 2
+    id_sizes = catalogue.id_sizes(notified.rows)
+    sizes = np.add.reduceat(np.maximum(id_sizes // scale, MATCH_SIZE_BYTES), notified.offsets[:-1])
+    events = notified.event.tolist()
+    return [size + len(event_json[event]) for size, event in zip(sizes.tolist(), events, strict=True)]
 
 
 def _matches(

@@ -31,7 +31,7 @@ from pubsub_cluster.coordinator.notifications.shard_merge import (
     merge_pages,
 )
 from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
-from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
+from pubsub_cluster.coordinator.transport.reply_cache import Reply, check_reply_size, defect
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, PubSubError
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.batch import events_as_json
@@ -267,10 +267,12 @@ class BatchService:
             "match_count": parts.low[number + 1] - parts.low[number],
             "refused": refused,
         }
-        if publication.answer is Answer.HANDLES and not publication.ids:
-            buffers = parts.csr(number)
-        else:
-            buffers = self._buffers(publication, parts.part(number), batch.catalogue)
+        try:
+            buffers = self._buffers(publication, parts, number, batch.catalogue)
+        except LimitError as error:
+            return Reply({}, error=error)
+        if publication.is_repeat:
+            return Reply(fields, buffers)
         if self._delivery.unmatched.count:
             self._notify_unmatched(publication, parts.part(number), [int(event) for event in refused])
         if not self._delivery.active:
@@ -286,11 +288,22 @@ class BatchService:
         return self._slab.read(batch.chunk_idx)
 
     @staticmethod
-    def _buffers(publication: Publication, merged: Merged, catalogue: CatalogueReader) -> list[Buffer]:
+    def _buffers(
+        publication: Publication, parts: Parts, number: int, catalogue: CatalogueReader
+    ) -> list[Buffer]:
         if publication.answer is Answer.NONE:
             return []
         if publication.answer is Answer.COUNTS:
-            return [as_bytes(match_counts(merged))]
+            return [as_bytes(match_counts(parts.part(number)))]
+        check_reply_size(
+            8 * (parts.low[number + 1] - parts.low[number] + 1), "Publish fewer events at a time."
+        )
+        if not publication.ids:
+            return parts.csr(number)
+        merged = parts.part(number)
+        check_reply_size(
+            int(catalogue.id_sizes(merged.rows).sum()), "Publish fewer events at a time, or without ids."
+        )
         offsets, text = catalogue.subscription_ids(merged.rows)
         return [as_bytes(merged.offsets), as_bytes(merged.handles), as_bytes(offsets), text]
 

@@ -57,6 +57,8 @@ class Publication(msgspec.Struct):
         Set after its group failed, to prevent coalescing it again.
     valid_until : int or None
         Its events are retained until then.
+    is_repeat : bool
+        It is matched again only because its reply was too large to cache; nobody is notified.
     """
 
     key: tuple[str, ...]
@@ -68,6 +70,7 @@ class Publication(msgspec.Struct):
     size_bytes: int
     alone: bool = False
     valid_until: int | None = None
+    is_repeat: bool = False
 
     @property
     def buffers(self) -> Sequence[Buffer]:

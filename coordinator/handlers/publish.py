@@ -17,6 +17,7 @@ import msgspec
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import Answered, BatchService, OpenBatch
+from pubsub_cluster.coordinator.events.fingerprint import fingerprint
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
 from pubsub_cluster.coordinator.events.retained import RetainedService
@@ -74,13 +75,14 @@ class PublishHandler:
         """
         reply_cache = self.reply_cache
         key = self.batches.key(request)
-        known = reply_cache.begin(key, identity, request.request)
+        publication = self.batches.read(key, request)
+        known = reply_cache.begin(key, identity, request.request, fingerprint(publication))
         if isinstance(known, Reply):
             return known
         if known is Waiting.IN_PROGRESS:
             return None
         try:
-            publication = self.batches.read(key, request)
+            publication.is_repeat = reply_cache.was_answered(key)
             if publication.valid_until is not None:
                 self.retained.admit()
             if publication.small:

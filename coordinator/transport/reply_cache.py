@@ -15,8 +15,9 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import ClusterError, PubSubError
-from pubsub_cluster.protocol.messages import Buffer, error_frames, reply_frames
+from pubsub_cluster.language.errors import ClusterError, ProtocolError, PubSubError
+from pubsub_cluster.language.limits import check_limit
+from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, error_frames, reply_frames
 
 Key: TypeAlias = tuple[str, ...]
 REPLIES_MAX = 4_096
@@ -83,6 +84,11 @@ class Reply(msgspec.Struct, frozen=True):
         return size_bytes
 
 
+def check_reply_size(size_bytes: int, remedy: str) -> None:
+    """Raise `LimitError` for a frame that no client would accept."""
+    check_limit("reply_size_bytes_max", size_bytes, REPLY_FRAME_SIZE_BYTES_MAX, "bytes in the reply", remedy)
+
+
 def defect(condition: str, error: Exception) -> Reply:
     """Return the error reply for an internal failure."""
     remedy = "This is a bug; please report it with the coordinator's log."
@@ -92,6 +98,9 @@ def defect(condition: str, error: Exception) -> Reply:
 def change_reply(results: list[dict[str, Any]], version: int) -> Reply:
     """Return the answer to a request that changes the catalogue."""
     return Reply({"version": version}, encoded={"results": orjson.dumps(results)})
+
+
+_TOO_LARGE = Reply({})  # stands in for a reply that was sent but not kept
 
 
 class Waiting(enum.Enum):
@@ -113,10 +122,13 @@ class ReplyCache:
         self._count_max = count_max
         self._size_bytes_max = size_bytes_max
         self._replies: OrderedDict[Key, Reply] = OrderedDict()
+        self._fingerprints: dict[Key, object] = {}
         self._waiting: dict[Key, tuple[bytes, str]] = {}
         self.size_bytes = 0
 
-    def begin(self, key: Key, identity: bytes, request: str) -> Reply | Waiting | None:
+    def begin(
+        self, key: Key, identity: bytes, request: str, fingerprint: object = None
+    ) -> Reply | Waiting | None:
         """Register a request.
 
         Returns
@@ -124,24 +136,47 @@ class ReplyCache:
         Reply, Waiting or None
             The stored reply; `Waiting.IN_PROGRESS` when the same request is being worked on (its reply will
             go to the last connection that asked); None when the request is new.
+
+        Raises
+        ------
+        ProtocolError
+            The key is known with another `fingerprint`, which identifies a batch's content.
         """
+        if self._fingerprints.setdefault(key, fingerprint) != fingerprint:
+            raise ProtocolError(
+                "the batch id was already used for a batch with different events or options",
+                seen=key[-1],
+                remedy="Give each batch a new batch_id, or omit it. Repeat one only to retry the same batch.",
+            )
         stored = self._replies.get(key)
-        if stored is not None:
+        if stored is not None and stored is not _TOO_LARGE:
             return stored
         known = key in self._waiting
         self._waiting[key] = (identity, request)
         return Waiting.IN_PROGRESS if known else None
 
+    def was_answered(self, key: Key) -> bool:
+        """Return whether a request was carried out before, even if its reply was too large to keep."""
+        return key in self._replies
+
     def finish(self, key: Key, reply: Reply, keep: bool = True) -> tuple[bytes, str]:
         """Store the reply (unless it says "try again"); return the connection and request that wait."""
         asker = self._waiting.pop(key)
-        if keep:
-            reply = reply.packed()
-        size_bytes = reply.size_bytes
-        if keep and size_bytes <= REPLY_KEPT_SIZE_BYTES_MAX:
-            self._replies[key] = reply
-            self.size_bytes += size_bytes
-            while len(self._replies) > self._count_max or self.size_bytes > self._size_bytes_max:
-                _, left = self._replies.popitem(last=False)
-                self.size_bytes -= left.size_bytes
+        if reply.error is not None:
+            reply.error.detached()
+        if key in self._replies:
+            return asker
+        if not keep:
+            del self._fingerprints[key]
+            return asker
+        reply = reply.packed()
+        if (size_bytes := reply.size_bytes) > REPLY_KEPT_SIZE_BYTES_MAX:
+            reply, size_bytes = _TOO_LARGE, _TOO_LARGE.size_bytes
+        self._replies[key] = reply
+        self.size_bytes += size_bytes
+        while len(self._replies) > self._count_max or self.size_bytes > self._size_bytes_max:
+            oldest, left = self._replies.popitem(last=False)
+            self.size_bytes -= left.size_bytes
+            if oldest not in self._waiting:
+                del self._fingerprints[oldest]
         return asker

@@ -21,6 +21,7 @@ from pubsub_cluster.shm.catalogue.store import FAMILY, CatalogueColumns, Catalog
 from pubsub_cluster.shm.catalogue.writer import CatalogueWriter
 from pubsub_cluster.shm.segments.family import FamilySegment
 
+GATHERED_SIZE_BYTES_MAX = 1 << 20  # gathering takes 16 bytes of indices per byte
 COPY_BY_SIZE_BYTES_MIN = 8_192  # from here on, copying whole ids of one size at a time may pay
 
 
@@ -119,6 +120,10 @@ class CatalogueReader:
         first, stop = self.columns.id_start[row : row + 2].tolist()
         return self.columns.id_text[first:stop].tobytes()
 
+    def id_sizes(self, rows: I4) -> I8:
+        """Return the bytes in each row's text id."""
+        return id_ranges(self.columns, rows)[1]
+
     def subscription_ids(self, rows: I4) -> tuple[I8, bytes]:
         """Return the text ids of many rows at once.
 
@@ -146,6 +151,8 @@ class CatalogueReader:
                         start[chosen]
                     ]
                 return offsets, text.tobytes()
+        if offsets[-1] > GATHERED_SIZE_BYTES_MAX and len(rows) > 1:
+            return offsets, b"".join([self.subscription_ids(half)[1] for half in np.array_split(rows, 2)])
         id_byte = np.repeat(start - offsets[:-1], sizes) + np.arange(offsets[-1])
         return offsets, self.columns.id_text[id_byte].tobytes()
 

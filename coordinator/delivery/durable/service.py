@@ -187,14 +187,7 @@ class DurableService:
             The record is too large.
         """
         encoded = encode_body(body)
-        if len(encoded) > RECORD_SIZE_BYTES_MAX:
-            raise LimitError(
-                "the batch's durable notifications exceed the size limit",
-                seen=len(encoded),
-                limit=RECORD_SIZE_BYTES_MAX,
-                remedy="Publish fewer events at a time.",
-                limit_name="RECORD_SIZE_BYTES_MAX",
-            )
+        check_record_size(len(encoded))
         if len(self._outstanding) >= OUTSTANDING_MAX or (
             self._outstanding and self._outstanding_bytes + len(encoded) > OUTSTANDING_SIZE_BYTES_MAX
         ):
@@ -343,3 +336,15 @@ class DurableService:
 def _stored(store: OutboxStore) -> tuple[list[StoredReceiver], Any, int]:
     receivers, last = store.receivers()
     return receivers, store.records(), last
+
+
+def check_record_size(size_bytes: int) -> None:
+    """Raise `LimitError` if a record of at least this size cannot be stored."""
+    if size_bytes > RECORD_SIZE_BYTES_MAX:
+        raise LimitError(
+            "the batch's durable notifications exceed the size limit",
+            seen=size_bytes,
+            limit=RECORD_SIZE_BYTES_MAX,
+            remedy="Publish fewer events at a time.",
+            limit_name="RECORD_SIZE_BYTES_MAX",
+        )

@@ -41,6 +41,9 @@ class Rows:
         self.asked.append(owner_idx)
         return f"o{owner_idx}"
 
+    def id_sizes(self, rows: Any) -> Any:
+        return np.array([len(self.subscription_id(row)) for row in rows.tolist()], np.int64)
+
     def subscription_id(self, row: int) -> str:
         return f"s{row}"
 

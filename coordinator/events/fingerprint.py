@@ -1,0 +1,22 @@
+"""Tells a retried batch from another batch that reuses its id."""
+
+from __future__ import annotations
+
+import re
+import zlib
+
+from pubsub_cluster.coordinator.events.publish_queue import Publication
+
+SAMPLED_BYTES = 4_096
+_GENERATED_ID = re.compile(r"b-[0-9a-f]{16}-[0-9]+")
+
+
+def fingerprint(publication: Publication) -> tuple[object, ...]:
+    """Return what two publications must share to get the same reply."""
+    # The client's own ids are random, so bulk publishing need not pay for a pass over every byte.
+    is_sampled = publication.size_bytes > SAMPLED_BYTES and _GENERATED_ID.fullmatch(publication.key[-1])
+    checksum = 0
+    for buffer in publication.frames:
+        checksum = zlib.crc32(buffer[:SAMPLED_BYTES] if is_sampled else buffer, checksum)
+    shape = hash(publication.form.batch_json)
+    return shape, publication.size_bytes, checksum, publication.answer, publication.ids
