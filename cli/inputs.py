@@ -1,0 +1,80 @@
+"""The options and messages shared by all commands that read events or subscriptions."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from pubsub_cluster.cli.common import error_text, note
+from pubsub_cluster.cli.output.render import printable
+from pubsub_cluster.language.errors import CallerError
+
+if TYPE_CHECKING:
+    from pubsub_cluster.readers import BadLine, Note
+
+_Command = Callable[..., Any]
+_FILE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
+    "format": ("--input-format", {"metavar": "NAME", "help": "ndjson, json, csv, ... [default: detected]."}),
+    "encoding": ("--encoding", {"metavar": "NAME", "help": "Text encoding [default: detected]."}),
+    "records": ("--records", {"metavar": "PATH", "help": "JSON: read the list at this dotted path."}),
+    "separator": ("--separator", {"metavar": "CHAR", "help": "CSV: field separator, or `tab`."}),
+    "header_line": ("--header-line", {"type": int, "metavar": "N", "help": "CSV: line of the column names."}),
+    "expansion_max": (
+        "--expansion-max",
+        {
+            "type": click.IntRange(1),
+            "metavar": "N",
+            "help": "Limit on an archive's expansion [default: 2000].",
+        },
+    ),
+}
+_VALUE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
+    "decimal": ("--decimal", {"metavar": "MARK", "help": "CSV: decimal point or comma."}),
+    "date_format": ("--date-format", {"metavar": "FORMAT", "help": "CSV: format of dates, like %d/%m/%Y."}),
+    "text_columns": (
+        "--text",
+        {"metavar": "COLUMN", "multiple": True, "help": "CSV: keep this column as text; repeatable."},
+    ),
+}
+
+
+def event_options(command: _Command) -> _Command:
+    """Add the options for event files; the command receives them as `read_options`."""
+    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS)
+
+
+def subscription_options(command: _Command) -> _Command:
+    """Add the options for subscription files; the command receives them as `read_options`."""
+    return _with_options(command, _FILE_OPTIONS)
+
+
+def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any]]]) -> _Command:
+    @functools.wraps(command)
+    def run(*args: Any, **kwargs: Any) -> Any:
+        from pubsub_cluster.readers import ReadOptions
+
+        given = {name: value for name in options if (value := kwargs.pop(name)) is not None}
+        if given.get("separator") in ("tab", "\\t"):
+            given["separator"] = "\t"
+        try:
+            read_options = ReadOptions(**given)
+        except CallerError as error:
+            raise click.UsageError(str(error)) from None
+        return command(*args, read_options=read_options, **kwargs)
+
+    for name, (flag, settings) in reversed(options.items()):
+        click.option(flag, name, **settings)(run)
+    return run
+
+
+def print_note(found: Note) -> None:
+    """Print how a file was read, or that it was skipped."""
+    note(printable(f"Note: {found}"))
+
+
+def print_bad(bad: BadLine) -> None:
+    """Print an unreadable record or file."""
+    note(error_text(bad.error, title=f"Error: {bad.place}"))

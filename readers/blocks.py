@@ -1,0 +1,102 @@
+"""What the reader produces: blocks of records, errors and notes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pubsub_cluster.language.documents import decode_json
+from pubsub_cluster.language.errors import EventError, PubSubError
+
+
+@dataclass(slots=True)
+class Block:
+    """Consecutive records of one file, as JSON lines or as an Arrow table.
+
+    Attributes
+    ----------
+    file : str
+        Base name of the file or archive member, without a compression suffix.
+    numbers : sequence of int
+        The line on which each record starts or, unless `has_line_numbers`, its position. Both start at 1.
+    lines : list of bytes
+        One JSON document per record, not yet validated; a line may be blank. Empty if there is a `table`.
+    stored_bytes : int
+        Bytes of the stored input consumed since the previous block, for a progress bar.
+    path : str
+        The path as given, followed by the path within each archive.
+    format : str
+    table : pyarrow.Table, optional
+        Only from ``Reader.blocks(tables=True)``.
+    """
+
+    file: str
+    numbers: Sequence[int]
+    lines: list[bytes]
+    stored_bytes: int = 0
+    path: str = ""
+    format: str = "ndjson"
+    has_line_numbers: bool = True
+    table: Any = None
+
+    def numbered(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the number and text of each line that is not blank."""
+        return (pair for pair in zip(self.numbers, self.lines, strict=True) if pair[1].strip())
+
+
+class BadLine(NamedTuple):
+    """A record, or with `line` 0 the rest of a file, that could not be read."""
+
+    file: str
+    line: int
+    error: PubSubError
+    path: str = ""
+
+    @property
+    def place(self) -> str:
+        """The file and line, for messages."""
+        return f"{self.path or self.file}:{self.line}" if self.line else self.path or self.file
+
+
+class Note(NamedTuple):
+    """Something the user should know about how a file was read."""
+
+    path: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.path}: {self.text}"
+
+
+OnBad = Callable[[BadLine], None]
+OnNote = Callable[[Note], None]
+
+
+def parse_line(line: bytes) -> dict[str, Any] | None:
+    """Return the JSON object of a line; None for a blank line.
+
+    Raises
+    ------
+    EventError
+        The line is not JSON, or not an object.
+    """
+    try:
+        found = decode_json(line)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        if not line.strip():
+            return None
+        raise EventError(
+            f"the line is not JSON: {error}",
+            seen=line[:80].decode(errors="replace"),
+            remedy="Write one JSON object per line.",
+        ) from None
+    if type(found) is not dict:
+        raise EventError(
+            "the line is not a JSON object",
+            seen=type(found).__name__,
+            remedy="Write one JSON object per line.",
+        )
+    return found

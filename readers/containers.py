@@ -1,0 +1,198 @@
+"""Walks folders and unpacks compressed files and archives, also nested ones. No member is written by name."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import io
+import os
+import re
+import sys
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path, PurePosixPath
+from typing import IO, Any, NamedTuple, TypeAlias
+
+from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
+
+Input: TypeAlias = str | os.PathLike[str] | IO[bytes]
+
+STDIN = "-"
+STDIN_NAME = "<stdin>"
+NESTING_MAX = 8
+UNCHECKED_SIZE_BYTES = 1 << 30
+"""How much any file may expand to, whatever its size."""
+MAGIC_SIZE_BYTES = 512
+UNREADABLE = (OSError, EOFError, UnicodeError, zlib.error, zipfile.BadZipFile, tarfile.TarError, RuntimeError)
+"""Errors from files that are truncated, corrupt, encrypted or compressed by an unsupported method."""
+
+_ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+_COMPRESSIONS = {
+    "gzip": rb"\x1f\x8b",
+    "bz2": rb"BZh[1-9](1AY&SY|\x17rE8P)",
+    "lzma": rb"\xfd7zXZ\x00",
+    _ZSTD: rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18",
+}
+_COMPRESSION_SUFFIX = re.compile(r"\.(gz|bz2|xz|zstd?)$", re.IGNORECASE)
+_METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$)")
+_OFFICE = {
+    "xl/workbook.xml": "an Excel workbook",
+    "[Content_Types].xml": "an Office document",
+    "META-INF/manifest.xml": "an OpenDocument file",
+}
+
+
+class Place(NamedTuple):
+    """Where a file is. `is_named` is false for one that was found in a folder or an archive."""
+
+    path: str
+    name: str
+    is_named: bool
+
+
+class UnsupportedFormatError(Exception):
+    """A file is of no format that can be read: an error if the user named it, and skipped otherwise."""
+
+    def __init__(self, what: str, remedy: str = "Save it as CSV, JSON or Parquet.") -> None:
+        super().__init__(what)
+        self.error = EventError(f"unsupported format: this is {what}", remedy=remedy)
+
+
+OnFailure = Callable[[Place, PubSubError | UnsupportedFormatError], None]
+
+
+@contextlib.contextmanager
+def reporting(place: Place, on_failure: OnFailure) -> Iterator[None]:
+    """Report a failure to read one file, so that the next one is still read."""
+    try:
+        yield
+    except UnsupportedFormatError as error:
+        on_failure(place, error)
+    except (EventError, *UNREADABLE) as error:
+        on_failure(place, unreadable(error))
+
+
+def expand(inputs: Iterable[Input], on_failure: OnFailure) -> Iterator[tuple[Place, Path | IO[bytes]]]:
+    """Yield the inputs, each folder replaced by its files in the order of their names."""
+    for given in inputs:
+        if given == STDIN:
+            yield Place(STDIN_NAME, STDIN_NAME, True), sys.stdin.buffer
+        elif isinstance(given, str | os.PathLike):
+            yield from _walk(Path(given), (), on_failure)
+        elif isinstance(given, io.TextIOBase) or not hasattr(given, "read"):
+            raise CallerError(
+                "cannot read this input", seen=type(given).__name__, limit="a path or a file opened with 'rb'"
+            )
+        else:
+            name = str(getattr(given, "name", "<stream>"))
+            yield Place(name, Path(name).name, True), given
+
+
+def _walk(path: Path, above: tuple[Path, ...], on_failure: OnFailure) -> Iterator[tuple[Place, Path]]:
+    place = Place(_printable(str(path)), _printable(path.name), not above)
+    with reporting(place, on_failure):
+        if not path.is_dir():
+            if above and not path.is_file():
+                raise UnsupportedFormatError("not a regular file", "Name it to read it.")
+            yield place, path
+        elif above and path.is_symlink():
+            raise UnsupportedFormatError("a link to a folder", "Name it to read it.")
+        else:
+            for child in sorted(path.iterdir()):
+                if not _METADATA.search(child.name + "/" * child.is_dir()):
+                    yield from _walk(child, (*above, path), on_failure)
+
+
+def _printable(name: str) -> str:
+    return name.encode(errors="surrogateescape").decode(errors="replace")
+
+
+class Unpacker:
+    """Yields the plain files within one stored file, and limits how far it expands."""
+
+    def __init__(self, file: IO[bytes], expansion_max: int, on_failure: OnFailure) -> None:
+        self.is_live = is_pipe(file)
+        self._file = file
+        self._is_seekable = not self.is_live and file.seekable() and file.tell() == 0
+        self._expansion_max = expansion_max
+        self._on_failure = on_failure
+        self._stored_bytes = 0
+        self._unpacked_bytes = 0
+        self._is_stopped = False
+
+    def files(self, place: Place) -> Iterator[tuple[Place, Stream]]:
+        """Yield each file, which must be read before the next one is requested."""
+        return self._unpack(place, Stream(self._stored(), self._file if self._is_seekable else None), 0)
+
+    def stored_bytes(self) -> int:
+        """Return how much of the stored file has been read."""
+        if self._is_seekable:
+            self._stored_bytes = max(self._stored_bytes, self._file.tell())
+        return self._stored_bytes
+
+    def _stored(self) -> Iterator[bytes]:
+        for chunk in read_chunks(self._file, self.is_live):
+            self._stored_bytes += len(chunk)
+            yield chunk
+
+    def _limited(self, file: Any) -> Iterator[bytes]:
+        for chunk in read_chunks(file):
+            self._unpacked_bytes += len(chunk)
+            limit = max(UNCHECKED_SIZE_BYTES, self._expansion_max * self.stored_bytes())
+            if self._unpacked_bytes > limit:
+                self._is_stopped = True
+                raise EventError(
+                    f"the file expands to more than {self._expansion_max:,} times its size, in bytes",
+                    seen=self._unpacked_bytes,
+                    limit=limit,
+                    remedy="The rest was not read. If you trust the file, raise --expansion-max.",
+                )
+            yield chunk
+
+    def _unpack(self, place: Place, stream: Stream, depth: int) -> Iterator[tuple[Place, Stream]]:
+        if depth > NESTING_MAX:
+            raise EventError("archives are nested too deeply", limit=NESTING_MAX, remedy="Unpack the file.")
+        head = stream.head(lambda data: len(data) >= MAGIC_SIZE_BYTES or b"\n" in data)
+        if module := next((name for name, magic in _COMPRESSIONS.items() if re.match(magic, head)), None):
+            inner = place._replace(name=_COMPRESSION_SUFFIX.sub("", place.name))
+            with importlib.import_module(module).open(io.BufferedReader(stream)) as file:
+                yield from self._unpack(inner, Stream(self._limited(file)), depth + 1)
+        elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
+            with stream.random_access() as file, zipfile.ZipFile(file) as archive:
+                for marker, what in _OFFICE.items():
+                    if marker in archive.NameToInfo:
+                        raise UnsupportedFormatError(what)
+                members = ((each.filename, each) for each in archive.infolist() if not each.is_dir())
+                yield from self._members(place, members, archive.open, depth)
+        elif head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257]:
+            with tarfile.open(fileobj=io.BufferedReader(stream), mode="r|") as tar:
+                entries = ((each.name, each) for each in tar if not each.isdir())
+                yield from self._members(place, entries, lambda entry: _open_entry(tar, entry), depth)
+        else:
+            yield place, stream
+
+    def _members(
+        self,
+        archive: Place,
+        members: Iterable[tuple[str, Any]],
+        open_member: Callable[[Any], Any],
+        depth: int,
+    ) -> Iterator[tuple[Place, Stream]]:
+        for name, member in members:
+            if _METADATA.search(name):
+                continue
+            path = PurePosixPath(_printable(name))
+            place = Place(f"{archive.path}/{path}", path.name, False)
+            with reporting(place, self._on_failure), open_member(member) as file:
+                yield from self._unpack(place, Stream(self._limited(file)), depth + 1)
+            if self._is_stopped:
+                return
+
+
+def _open_entry(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> IO[bytes] | None:
+    if not entry.isfile():
+        raise UnsupportedFormatError("a link or a device", "Unpack the archive to follow links.")
+    return archive.extractfile(entry)

@@ -1,0 +1,85 @@
+"""Parquet and Arrow IPC (files and streams), through the optional pyarrow."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.source import Source
+from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, unreadable
+
+TABLE_ROWS_MAX = 1 << 15
+TABLE_SIZE_BYTES = 4 << 20
+_ARROW_FILE = b"ARROW1\0\0"
+
+
+def is_parquet(head: bytes) -> bool:
+    """Return whether a file starts as Parquet does, and not with a column named PAR1."""
+    return head.startswith(b"PAR1") and b"\0" in head
+
+
+def is_arrow(head: bytes) -> bool:
+    """Return whether a file starts as an Arrow file or stream does."""
+    return head.startswith((_ARROW_FILE, b"\xff\xff\xff\xff"))
+
+
+def read_parquet(source: Source) -> Iterator[Block]:
+    """Read Parquet, a few megabytes of rows at a time."""
+    with _arrow("Parquet"), source.stream.random_access() as file:
+        from pyarrow import parquet
+
+        opened = parquet.ParquetFile(file, buffer_size=CHUNK_SIZE_BYTES // 16, pre_buffer=False)
+        groups = map(opened.metadata.row_group, range(opened.num_row_groups))
+        row_bytes = max(
+            (each.total_byte_size // each.num_rows for each in groups if each.num_rows), default=0
+        )
+        yield from _blocks(source, opened.iter_batches(_rows_per_table(row_bytes), use_threads=False))
+
+
+def read_arrow(source: Source) -> Iterator[Block]:
+    """Read an Arrow file or stream, one record batch at a time."""
+    with _arrow("Arrow") as arrow:
+        if not source.head.startswith(_ARROW_FILE):
+            yield from _blocks(source, arrow.ipc.open_stream(io.BufferedReader(source.stream)))
+            return
+        with source.stream.random_access() as file:
+            opened = arrow.ipc.open_file(file)
+            yield from _blocks(source, map(opened.get_batch, range(opened.num_record_batches)))
+
+
+@contextlib.contextmanager
+def _arrow(format_name: str) -> Iterator[Any]:
+    try:
+        import pyarrow
+    except ImportError:
+        raise EventError(
+            f"reading {format_name} needs pyarrow", remedy="Install the extra: pip install '.[arrow]'"
+        ) from None
+    try:
+        yield pyarrow
+    except (pyarrow.ArrowException, OverflowError) as error:
+        raise unreadable(error) from None
+
+
+def _rows_per_table(row_bytes: int) -> int:
+    return min(TABLE_ROWS_MAX, TABLE_SIZE_BYTES // (row_bytes + 1) + 1)
+
+
+def _blocks(source: Source, batches: Iterable[Any]) -> Iterator[Block]:
+    from pubsub_cluster.readers.formats.tables import event_table, is_flat, table_lines
+
+    number = 1
+    for batch in filter(len, batches):
+        step = _rows_per_table(batch.get_total_buffer_size() // len(batch))
+        for first in range(0, len(batch), step):
+            table = event_table(batch.slice(first, step), source.path)
+            numbers = range(number, number + len(table))
+            if is_flat(table):
+                yield source.block(numbers, [], has_line_numbers=False, table=table)
+            else:
+                yield source.block(numbers, table_lines(table), has_line_numbers=False)
+            number += len(table)

@@ -1,0 +1,134 @@
+"""Reads a stretch of CSV with pyarrow, where that gives the same values as `csv_cells`.
+
+Cells are parsed as text and then cast, because pyarrow's own conversion reads 007 and 0x7 as seven.
+"""
+
+from __future__ import annotations
+
+import csv
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyarrow import csv as arrow_csv
+
+from pubsub_cluster.readers.csv_dialect import CsvDialect
+from pubsub_cluster.readers.formats.csv_cells import MISSING, SAMPLE_CELLS, CellReader, Column, Kind
+
+_EXACT_FLOAT_MAX = 2.0**53
+
+
+class _IrregularError(Exception):
+    """The stretch has something that only the general reader handles."""
+
+
+def read_table(text: bytes, dialect: CsvDialect, cells: CellReader) -> Any:
+    """Return a table with one row per line of `text`, or None if the general reader is needed."""
+    if dialect.is_padded or not dialect.separator.isascii():
+        return None
+    try:
+        texts = _split(text, dialect)
+        columns = {column.name: _typed(texts[column.idx], column, cells) for column in cells.columns}
+    except (pa.ArrowInvalid, csv.Error, _IrregularError):
+        return None
+    return pa.table(columns)
+
+
+def _require(condition: object) -> None:
+    if not condition:
+        raise _IrregularError
+
+
+def _split(text: bytes, dialect: CsvDialect) -> list[Any]:
+    """Return the cells by column; empty ones are null."""
+    # pyarrow accepts a quote that is still open at the end.
+    list(csv.reader([text[text.rfind(b"\n") + 1 :].decode()], delimiter=dialect.separator, strict=True))
+    names = [str(i) for i in range(len(dialect.columns))]
+    table = arrow_csv.read_csv(
+        pa.BufferReader(text),
+        arrow_csv.ReadOptions(column_names=names, use_threads=False, block_size=len(text) + 1),
+        arrow_csv.ParseOptions(delimiter=dialect.separator, ignore_empty_lines=False),
+        arrow_csv.ConvertOptions(
+            column_types=dict.fromkeys(names, pa.string()),
+            null_values=[""],
+            strings_can_be_null=True,
+            check_utf8=False,
+        ),
+    )
+    _require(len(table) == np.count_nonzero(np.frombuffer(text, np.uint8) == ord("\n")) + 1)
+    arrays = [each.chunk(0) if each.num_chunks == 1 else each.combine_chunks() for each in table.columns]
+    for name, array in zip(dialect.columns[1:], arrays[1:], strict=True):
+        _require(name or array.null_count == len(array))
+    _require(pc.index(arrays[-1], dialect.columns[-1]).as_py() < 0)  # a repeated header
+    is_empty = np.ones(len(table), np.bool_)
+    for array in arrays:
+        is_empty &= np.diff(_buffers(_trimmed(array))[0]) == 0
+        if not is_empty.any():
+            return arrays
+    raise _IrregularError
+
+
+def _buffers(array: Any) -> tuple[Any, Any]:
+    """Return the offsets and bytes of an array of strings."""
+    _, offsets, data = array.buffers()
+    bounds = np.frombuffer(offsets, np.int32, len(array) + 1)
+    return bounds, np.frombuffer(data or b"", np.uint8, bounds[-1])
+
+
+def _trimmed(array: Any) -> Any:
+    data = _buffers(array)[1]
+    if data.view(np.int8).min(initial=127) > ord(" "):  # bytes beyond ASCII are negative
+        return array
+    trimmed = pc.utf8_trim_whitespace(array)
+    return array if len(_buffers(trimmed)[1]) == len(data) else _without(trimmed, [""])
+
+
+def _without(array: Any, missing: list[str]) -> Any:
+    return pc.if_else(pc.is_in(array, pa.array(missing)), None, array)
+
+
+def _typed(array: Any, column: Column, cells: CellReader) -> Any:
+    if column.kind is Kind.VERBATIM or array.null_count == len(array):
+        return array
+    array = _trimmed(array)
+    if column.kind is Kind.UNKNOWN:
+        cells.infer(column, _without(array, list(MISSING)).drop_null()[:SAMPLE_CELLS].to_pylist())
+    if column.kind is Kind.TEXT:
+        return array
+    if column.kind is Kind.NUMBER:
+        return _numbers(array, column, cells)
+    array = _without(array, list(MISSING))
+    if column.kind is Kind.BOOLEAN:
+        _require(column.domain or _buffers(array)[1].min(initial=255) > ord("9"))
+        return array.cast(pa.bool_())
+    if column.kind is not Kind.UNKNOWN:
+        _require(cells.date_format is None)
+        if pc.match_substring_regex(array, r"^\d{4}-").false_count:
+            return _numbers(array, column, cells)
+    return array
+
+
+def _numbers(array: Any, column: Column, cells: CellReader) -> Any:
+    offsets, data = _buffers(array)
+    if data.max(initial=0) > ord("9"):
+        array = _without(array, list(MISSING))
+        offsets, data = _buffers(array)
+    if not len(data):
+        return array
+    first = data.take(offsets[:-1], mode="clip")
+    _require(not (first == ord("+")).any())
+    if column.domain is None:
+        zeros = np.flatnonzero(first == ord("0"))
+        seconds = offsets[zeros] + 1
+        _require(not (data[seconds[seconds < offsets[zeros + 1]]] >= ord("0")).any())
+    has_point, has_comma = ((data == ord(mark)).any() for mark in ".,")
+    if not has_point and not has_comma and data.max() <= ord("9"):
+        return array.cast(pa.int64())
+    _require(not has_point or cells.decimal == "." or (cells.decimal is None and cells.separator != ";"))
+    if has_comma:
+        _require(cells.decimal == ",")
+        array = pc.replace_substring(array, ",", ".")
+    numbers = array.cast(pa.float64())
+    _require(np.abs(np.frombuffer(numbers.buffers()[1], np.float64, len(numbers))).max() < _EXACT_FLOAT_MAX)
+    return numbers.cast(pa.int64()) if column.domain == "integer" else numbers

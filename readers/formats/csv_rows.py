@@ -1,0 +1,194 @@
+"""CSV and TSV. The standard library defines the result; `csv_arrow` reads regular stretches faster."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections import Counter
+from collections.abc import Iterator
+from importlib.util import find_spec
+from typing import Any
+
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.csv_dialect import CsvDialect, detect_dialect
+from pubsub_cluster.readers.formats.csv_cells import CellReader, Kind
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
+
+ARROW_SIZE_BYTES_MIN = 1 << 17
+"""A smaller file is read in less time than pyarrow takes to import."""
+_TOTALS = re.compile(rb'\W*(grand total|totals?|sum|summe|gesamt):?"?[,;\t|]', re.IGNORECASE)
+_Rows = list[tuple[int, list[str]]]
+
+
+def is_table(head: bytes) -> bool:
+    """Return whether the text has a header and rows of the same width."""
+    try:
+        dialect = detect_dialect(head, encoding="utf-8")
+    except EventError:
+        return False
+    # Prose and log lines have commas too, but column names are short and have no time of day.
+    is_prose = any(name.count(" ") > 6 or re.search(r"\d:\d\d", name) for name in dialect.columns)
+    has_rows = head.rstrip().count(b"\n") + 1 >= dialect.data_line
+    return dialect.is_regular and dialect.has_names and not is_prose and (has_rows or not dialect.is_padded)
+
+
+def dialect_of(source: Source) -> CsvDialect:
+    """Return the dialect of a decoded source, as far as its options leave it open."""
+    options = source.options
+    source.wait_for_lines(options.header_line or 1)
+    return detect_dialect(
+        source.head,
+        encoding="utf-8",
+        separator=options.separator,
+        decimal=options.decimal,
+        header_line=options.header_line,
+    )
+
+
+def read_csv(source: Source) -> Iterator[Block]:
+    """Read one event per row, numbered by the line on which the row starts."""
+    if source.head.strip():
+        csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
+        dialect = dialect_of(source)
+        _check_header(source, dialect)
+        yield from _CsvFile(source, dialect).blocks()
+
+
+def _check_header(source: Source, dialect: CsvDialect) -> None:
+    line = dialect.header_line
+    if not dialect.has_names:
+        raise EventError(
+            f"the CSV file seems to have no header: line {line} has numbers or dates",
+            seen=list(dialect.columns),
+            remedy="Add a line of column names, or name that line with --header-line.",
+        )
+    if repeated := [name for name, count in Counter(dialect.columns).items() if name and count > 1]:
+        raise EventError(
+            f"the CSV header on line {line} repeats a column name",
+            seen=repeated,
+            remedy="Rename the columns, or name another line with --header-line.",
+        )
+    if line > 1 and source.options.header_line is None:
+        source.note(
+            f"line {line} is the header and the lines above were skipped. --header-line overrides this."
+        )
+    if unknown := sorted(set(source.options.text_columns) - {"*", *dialect.columns}):
+        source.note(f"--text names {unknown[0]!r}, which is not a column.")
+
+
+class _CsvFile:
+    def __init__(self, source: Source, dialect: CsvDialect) -> None:
+        self._source = source
+        self._dialect = dialect
+        self._cells = CellReader(source, dialect)
+        self._line = 1
+        self._open_row: list[str] = []  # lines from `_line` on, whose closing quote has not come yet
+        self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
+        self._is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
+
+    def blocks(self) -> Iterator[Block]:
+        last = b""
+        for text in self._source.whole_lines():
+            if text is None or sum(map(len, self._open_row)) > LINE_SIZE_BYTES_MAX:
+                raise too_long(f"row on line {self._line}", "Check its quotes. Nothing after it was read.")
+            header_count = max(self._dialect.data_line - self._line, 0)
+            parts = text.split(b"\n", header_count)
+            self._line += min(len(parts), header_count)
+            if len(parts) > header_count:
+                last = parts[-1][-4096:].rstrip().rpartition(b"\n")[2] or last
+                yield from self._stretch(parts[-1])
+        if self._open_row:
+            raise EventError(
+                f"a quote in the row on line {self._line} is never closed",
+                seen=self._open_row[0][:80],
+                remedy="Close or double it. Nothing after it was read.",
+            )
+        if _TOTALS.match(last):
+            self._source.note(
+                "the last row looks like totals but was read like the others. Remove it if it is."
+            )
+
+    def _stretch(self, text: bytes) -> Iterator[Block]:
+        if self._is_large and not self._open_row and find_spec("pyarrow"):
+            from pubsub_cluster.readers.formats.csv_arrow import read_table
+
+            if (table := read_table(text, self._dialect, self._cells)) is not None:
+                first, self._line = self._line, self._line + len(table)
+                yield self._source.block(range(first, self._line), [], table=table)
+                return
+        rows = self._rows([*self._open_row, *(f"{line}\n" for line in text.decode().split("\n"))])
+        for column in self._cells.columns:
+            if column.kind is Kind.UNKNOWN:
+                self._cells.infer(column, [cells[column.idx] for _, cells in rows])
+        yield from self._source.blocks(self._events(rows))
+
+    def _reader(self, lines: list[str], strict: bool = False) -> Any:
+        dialect = self._dialect
+        return csv.reader(
+            lines, delimiter=dialect.separator, skipinitialspace=dialect.is_padded, strict=strict
+        )
+
+    def _rows(self, lines: list[str]) -> _Rows:
+        """Parse the complete rows and keep the lines of an incomplete last one."""
+        reader = self._reader([*lines, ""])  # only an open quote reads the extra line
+        rows: _Rows = []
+        start = 0
+        while start < len(lines):
+            line = self._line + start
+            try:
+                cells = next(reader)
+                if reader.line_num > len(lines):
+                    break
+                if reader.line_num > start + 1:  # a stray quote must not swallow rows unnoticed
+                    next(self._reader(lines[start : reader.line_num], strict=True))
+                if any(map(str.strip, cells)) and self._fit(cells, line):
+                    rows.append((line, cells))
+            except csv.Error as error:
+                condition = f"the row up to line {self._line + reader.line_num - 1} is not valid CSV: {error}"
+                self._source.bad(line, EventError(condition, remedy="Check its quotes and line ends."))
+            start = reader.line_num
+        self._line, self._open_row = self._line + start, lines[start:]
+        return rows
+
+    def _fit(self, cells: list[str], line: int) -> bool:
+        """Pad a row to the header's width; return False if it is no event."""
+        names = self._dialect.columns
+        if any(map(str.strip, cells[len(names) :])):
+            error = EventError(
+                "the row has more fields than the header",
+                seen=len(cells),
+                limit=len(names),
+                remedy=f"Quote values that contain {self._dialect.separator!r}, or check --separator and "
+                "--header-line.",
+            )
+            self._source.bad(line, error)
+            return False
+        if len(names) > 1 and tuple(cells) == names:
+            self._source.note(f"line {line} repeats the header and was skipped.", topic="repeated header")
+            return False
+        if len(cells) < len(names):
+            self._source.note(
+                f"line {line} has fewer fields than the header; the rest are missing.", "short row"
+            )
+            cells += [""] * (len(names) - len(cells))
+        for i in self._unnamed:
+            if cells[i].strip():
+                self._source.note(
+                    f"column {i + 1} has values but no name, and was ignored. Check --header-line."
+                )
+        return True
+
+    def _events(self, rows: _Rows) -> Iterator[tuple[int, dict[str, Any]]]:
+        columns, convert = self._cells.columns, self._cells.value
+        for line, cells in rows:
+            try:
+                event = {
+                    column.name: value
+                    for column in columns
+                    if (value := convert(column, cells[column.idx], line)) is not None
+                }
+            except EventError as error:
+                self._source.bad(line, error)
+            else:
+                yield line, event

@@ -1,0 +1,118 @@
+"""JSON: one object per line, arrays, pretty-printed documents and wrappers such as ``{"Records": [...]}``."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Iterator
+
+from pubsub_cluster.language.documents import repair_json
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.formats.json_cursor import JsonCursor
+from pubsub_cluster.readers.source import Source
+
+WRAPPER_SIZE_BYTES_MAX = 4096
+"""How far into a file the list of a wrapper may start."""
+
+_OBJECT_LINE = re.compile(rb'^\{ ?"[^"\n]+" ?:.*\}\s*$', re.MULTILINE)
+_OPEN_DOCUMENT = re.compile(rb'\{(\s*\n(?!\{)|[^\n]*\[\s*\n|[^\n]*\n\s*["}])')
+_TOKEN = re.compile(rb'"((?:[^"\\]|\\.)*+)"\s*(:\s*(?=(\[\s*\{)?))?|[\[\]{}]')
+_SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
+
+
+def is_documents(head: bytes) -> bool:
+    """Return whether the text is an array of objects, or has objects that do not take one line each."""
+    head = head.lstrip()
+    if not head.startswith(b"{"):
+        return re.match(rb"\[(\s*([{\]]|\Z)|[ \r]*\n)", head) is not None
+    text = head.decode(errors="replace")
+    try:
+        _, end = json.JSONDecoder().raw_decode(text)
+    except (ValueError, RecursionError):
+        return _OPEN_DOCUMENT.match(head) is not None
+    return "\n" in text[:end] or text[end:].lstrip(" ").startswith("{")
+
+
+def is_lines(head: bytes) -> bool:
+    """Return whether the text has JSON objects on lines of their own, possibly after damaged lines."""
+    return head.lstrip().startswith(b"{") or (b"\n{" in head and _OBJECT_LINE.search(head) is not None)
+
+
+def read_lines(source: Source) -> Iterator[Block]:
+    """Read NDJSON. Lines are not decoded here, because the matcher scans them."""
+    if path := _records_path(source):
+        return _documents(source, path)
+    return _with_notes(source, source.line_blocks())
+
+
+def read_documents(source: Source) -> Iterator[Block]:
+    """Read JSON in any layout. Records are numbered by position."""
+    path = _records_path(source)
+    return _documents(source, path) if path else _with_notes(source, _documents(source, []))
+
+
+def _documents(source: Source, path: list[str]) -> Iterator[Block]:
+    lines: list[bytes] = []
+    number = 1
+
+    def flush() -> Iterator[Block]:
+        nonlocal lines, number
+        if lines:
+            yield source.block(range(number, number + len(lines)), lines, has_line_numbers=False)
+            lines, number = [], number + len(lines)
+
+    try:
+        for record in JsonCursor(source.stream.chunks()).records(path):
+            if record is None:
+                yield from flush()
+            elif isinstance(record, EventError):
+                source.bad(number + len(lines), record)
+            else:
+                lines.append(record.encode().translate(None, b"\r\n"))
+    except EventError:
+        yield from flush()
+        raise
+    yield from flush()
+
+
+def _records_path(source: Source) -> list[str]:
+    records = source.options.records
+    if records is None:
+        records = next((path for path in _lists(source.head) if path in source.options.wrappers), "")
+    return [part for part in records.removeprefix("$.").removesuffix("[]").split(".") if part]
+
+
+def _lists(head: bytes) -> Iterator[str]:
+    """Yield the paths of the lists of objects at the start of the first document, which may be cut off."""
+    path: list[bytes] = []
+    for token in _TOKEN.finditer(head[:WRAPPER_SIZE_BYTES_MAX]):
+        if token[0] in (b"{", b"["):
+            path.append(b"")
+        elif token[0] in (b"}", b"]"):
+            del path[-1:]
+        elif token[2] and path:
+            path[-1] = token[1]
+            if token[3] and all(path):
+                yield b".".join(path).decode(errors="replace")
+        if not path:
+            return
+
+
+def _with_notes(source: Source, blocks: Iterator[Block]) -> Iterator[Block]:
+    """Pass blocks on, noting lone surrogates at the start and a file that may be a wrapper."""
+    head = source.head.rpartition(b'"')[0]
+    if _SURROGATE.search(head) and repair_json(head) != head:
+        source.note("half of a surrogate pair was read as U+FFFD.")
+    count = 0
+    for block in blocks:
+        if count < 2:
+            count += sum(1 for _ in block.numbered())
+        yield block
+    path = next(_lists(source.head), None)
+    if path and source.options.records is None and (count < 2 or path.lower() == "records"):
+        source.note(
+            f"a document with the list {path!r} was read as one record. "
+            f"To read the list's elements instead, use --records {shlex.quote(path)}."
+        )

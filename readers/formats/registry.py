@@ -1,0 +1,143 @@
+"""Chooses a file's format from its first bytes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
+from pubsub_cluster.readers.encodings import detect_encoding
+from pubsub_cluster.readers.formats import columnar, csv_rows, json_text
+from pubsub_cluster.readers.source import Source
+
+
+class Format(NamedTuple):
+    """A file format.
+
+    Attributes
+    ----------
+    name : str
+        For ``--input-format`` and `Block.format`.
+    detect : callable
+        Takes `Source.head` and returns whether the file has this format.
+    read : callable
+        Takes a `Source` and yields blocks, usually from `Source.blocks`.
+    is_binary : bool
+        The content is not converted to UTF-8 first.
+    """
+
+    name: str
+    detect: Callable[[bytes], bool]
+    read: Callable[[Source], Iterable[Block]]
+    is_binary: bool = False
+
+
+JSON = Format("json", json_text.is_documents, json_text.read_documents)
+NDJSON = Format("ndjson", json_text.is_lines, json_text.read_lines)
+CSV = Format("csv", csv_rows.is_table, csv_rows.read_csv)
+_formats = {
+    "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
+    "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
+    "json": JSON,
+    "ndjson": NDJSON,
+}
+_UNSUPPORTED_BINARY = {
+    rb"\xd0\xcf\x11\xe0": "an Excel 97 workbook or another Office file",
+    rb"Obj\x01": "Avro",
+    rb"ORC[\x00-\x1f]": "ORC",
+    rb"SQLite format 3": "a SQLite database",
+    rb"%PDF-": "PDF",
+    rb"7z\xbc\xaf": "a 7z archive",
+    rb"Rar!\x1a": "a RAR archive",
+    rb"\x04\x22\x4d\x18": "LZ4",
+    rb"\xff\x06\x00\x00sNaPpY": "Snappy",
+    rb"\x89HDF": "HDF5",
+    rb"\x80[\x02-\x05]": "a Python pickle",
+    rb"LPKSHHRH": "a systemd journal",
+    rb"\xd4\xc3\xb2\xa1|\x0a\x0d\x0d\x0a..\x00": "a packet capture",
+    rb"\x89PNG|\xff\xd8\xff|GIF8[79]a": "an image",
+}
+_UNSUPPORTED_TEXT = {
+    rb"(?i)\s*<(!doctype html|html)": "HTML",
+    rb"\s*<(\?xml|!--|\w[^>\n]*>\s*<)": "XML",
+    rb"---\s*\n": "YAML",
+    rb"version https://git-lfs": "a Git LFS pointer",
+}
+_CONTROL = re.compile(rb"[\x00-\x08\x0e-\x1a]")
+_CONTROL_SHARE_MAX = 0.04
+
+
+def register_format(added: Format) -> None:
+    """Add an event format, or replace the one of the same name. It is tried after JSON and before CSV."""
+    _formats[added.name] = added
+
+
+def format_named(name: str) -> Format:
+    """Return a format by name, or raise `CallerError`."""
+    known = {**_formats, "csv": CSV}
+    if name not in known:
+        raise CallerError("unknown input format", seen=name, limit=sorted(known))
+    return known[name]
+
+
+def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Format:
+    """Return the format of `source`, which is decoded if it is text, or raise `UnsupportedFormatError`."""
+    if source.options.format is not None:
+        named = format_named(source.options.format)
+        if not named.is_binary:
+            source.decode()
+        return named
+    for each in _formats.values():
+        if each.is_binary and each.detect(source.head):
+            return each
+    _refuse(source.head, _UNSUPPORTED_BINARY)
+    start = source.head[:4096]
+    if not (source.options.encoding or detect_encoding(start).startswith(("utf-16", "utf-32"))):
+        is_binary = len(_CONTROL.findall(start)) > max(_CONTROL_SHARE_MAX * len(start), 2)
+        # A log that was truncated while it was open starts with zeros.
+        if is_binary and not NDJSON.detect(source.head):
+            raise UnsupportedFormatError("binary data")
+    source.decode()
+    return choose_text(source)
+
+
+def event_text_format(source: Source) -> Format:
+    """Choose among the text formats for events. The file's name decides only where its content does not."""
+    options, is_csv_name = source.options, source.suffix in (".csv", ".tsv")
+    if not source.head.strip():
+        return NDJSON
+    for line_count in (1, 2):
+        source.wait_for_lines(line_count)
+        for each in _formats.values():
+            if not each.is_binary and each.detect(source.head):
+                return each
+    refuse_markup(source.head)
+    if is_csv_name or options.separator or options.header_line or CSV.detect(source.head):
+        return CSV
+    # The lines that follow may still be good.
+    if source.is_live or source.name == STDIN_NAME or source.suffix in (".ndjson", ".jsonl"):
+        return NDJSON
+    if source.suffix == ".json":
+        return JSON
+    raise UnsupportedFormatError(
+        "YAML"
+        if source.suffix in (".yml", ".yaml")
+        else "text, but not JSON, CSV with a header or a known log",
+        "Convert it, or name its format with --input-format.",
+    )
+
+
+def refuse_markup(head: bytes) -> None:
+    """Raise `UnsupportedFormatError` for text that is known not to hold records."""
+    if head.startswith(b"```"):
+        raise UnsupportedFormatError("Markdown", "Remove the code fence (```) around the data.")
+    _refuse(head, _UNSUPPORTED_TEXT)
+
+
+def _refuse(head: bytes, signatures: dict[bytes, str]) -> None:
+    for signature, what in signatures.items():
+        if re.match(signature, head):
+            raise UnsupportedFormatError(what)

@@ -1,0 +1,98 @@
+"""Prepares Arrow tables for matching, and converts them to JSON lines with the same meaning."""
+
+from __future__ import annotations
+
+import math
+import re
+from typing import Any
+from urllib.parse import unquote
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.readers.source import encode_record
+
+_PARTITION = re.compile(r"(?:^|/)(\w+)=([^/]*)(?=/)")
+_NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
+_BEYOND_FLOATS = 10**309
+_FLAT = (
+    pa.types.is_integer,
+    pa.types.is_floating,
+    pa.types.is_boolean,
+    pa.types.is_string,
+    pa.types.is_large_string,
+    pa.types.is_timestamp,
+    pa.types.is_date,
+)
+
+
+def event_table(batch: Any, path: str) -> Any:
+    """Return a batch as a table, with NaN as null and a column for each ``name=value`` folder in `path`."""
+    names = batch.schema.names
+    if len(set(names)) < len(names):
+        raise EventError("two columns have the same name", seen=names, remedy="Rename one of them.")
+    columns = dict(zip(names, map(_column, batch.columns), strict=True))
+    for name, text in _PARTITION.findall(path):
+        if name not in columns and text != _NULL_PARTITION:
+            value = int(text) if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", text) else unquote(text)
+            columns[name] = pa.repeat(value, len(batch))
+    return pa.table(columns)
+
+
+def is_flat(table: Any) -> bool:
+    """Return whether all columns can be published as arrays."""
+    return all(any(test(kind) for test in _FLAT) for kind in table.schema.types)
+
+
+def table_lines(table: Any) -> list[bytes]:
+    """Return one JSON object per row, without its nulls."""
+    names = table.schema.names
+    rows = zip(*map(_values, table.columns), strict=True)
+    return [
+        encode_record({name: value for name, value in zip(names, row, strict=True) if value is not None})
+        for row in rows
+    ]
+
+
+def _column(array: Any) -> Any:
+    if pa.types.is_dictionary(array.type):
+        array = _column(array.dictionary).take(array.indices)
+    kind = array.type
+    if pa.types.is_null(kind) or str(kind) == "string_view":
+        return array.cast(pa.large_string())
+    if pa.types.is_floating(kind):
+        array = array.cast(pa.float64())
+        is_nan = pc.is_nan(array)
+        return pc.if_else(is_nan, None, array) if is_nan.true_count else array
+    if pa.types.is_timestamp(kind):
+        if kind.unit == "ns":
+            array = pc.floor_temporal(array.cast(pa.timestamp("ns")), unit="microsecond")
+        return array.cast(pa.timestamp("us", kind.tz and "UTC"))
+    return array
+
+
+def _values(column: Any) -> list[Any]:
+    kind = column.type
+    values: list[Any] = column.to_pylist()
+    if pa.types.is_integer(kind) or pa.types.is_string(kind):
+        return values
+    if pa.types.is_floating(kind) and not pc.any(pc.is_inf(column)).as_py():
+        return values
+    return [_plain(value, kind) for value in values]
+
+
+def _plain(value: Any, kind: Any) -> Any:
+    """Convert what JSON would lose or spell differently."""
+    if isinstance(value, list):
+        if pa.types.is_map(kind):
+            return {str(key): _plain(item, kind.item_type) for key, item in value}
+        return [_plain(item, getattr(kind, "value_type", kind)) for item in value]
+    if isinstance(value, dict) and pa.types.is_struct(kind):
+        return {field.name: _plain(value[field.name], field.type) for field in kind}
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    if isinstance(value, float) and math.isinf(value):
+        # JSON has no infinity; this integer compares with every finite constant in the same way.
+        return _BEYOND_FLOATS if value > 0 else -_BEYOND_FLOATS
+    return value

@@ -1,0 +1,79 @@
+"""Options that override what the reader detects."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from pubsub_cluster.language.errors import CallerError
+
+if TYPE_CHECKING:
+    from pubsub_cluster.language.schema import Schema
+
+EXPANSION_MAX = 2_000
+"""Deflate cannot exceed about 1,030, so no plain gzip or zip file reaches this."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReadOptions:
+    """How to read files. Whatever is left as None is detected.
+
+    Attributes
+    ----------
+    format : str, optional
+        ``ndjson``, ``json``, ``csv``, ``parquet``, ``arrow`` or the name of a registered format.
+    encoding : str, optional
+        A Python codec name.
+    separator, decimal : str, optional
+        The CSV field separator and decimal mark.
+    header_line : int, optional
+        The CSV line with the column names, from 1.
+    date_format : str, optional
+        The `strptime` format of dates in CSV, which are converted to ISO 8601.
+    text_columns : sequence of str
+        CSV columns that stay text, exactly as written; ``*`` means all.
+    schema : Schema, optional
+        Gives the types of the CSV columns that it declares.
+    records : str, optional
+        Dotted path of the list of records in each JSON document; ``.`` is the document itself.
+    wrappers : sequence of str
+        Keys to use as `records` if a file is a wrapper around one of them.
+    member : str, optional
+        Read only the files whose path ends with these components.
+    expansion_max : int
+        Limit on unpacked bytes per stored byte, applied after the first GiB.
+    """
+
+    format: str | None = None
+    encoding: str | None = None
+    separator: str | None = None
+    decimal: str | None = None
+    header_line: int | None = None
+    date_format: str | None = None
+    text_columns: Sequence[str] = ()
+    schema: Schema | None = None
+    records: str | None = None
+    wrappers: Sequence[str] = ()
+    member: str | None = None
+    expansion_max: int = EXPANSION_MAX
+
+    def __post_init__(self) -> None:
+        try:
+            "a".encode(self.encoding or "utf-8")
+        except (LookupError, ValueError):
+            raise CallerError(
+                "unknown encoding",
+                seen=self.encoding,
+                remedy="Use a name such as utf-8, cp1251 or shift_jis.",
+            ) from None
+        if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
+            raise CallerError(
+                "invalid separator", seen=self.separator, limit="one character, not a quote or line end"
+            )
+        if self.decimal not in (None, ".", ","):
+            raise CallerError("invalid decimal mark", seen=self.decimal, limit=[".", ","])
+        if self.header_line is not None and self.header_line < 1:
+            raise CallerError("invalid header line", seen=self.header_line, limit="1 or more")
+        if isinstance(self.text_columns, str):
+            object.__setattr__(self, "text_columns", (self.text_columns,))

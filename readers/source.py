@@ -1,0 +1,166 @@
+"""One unpacked file, as a format's `read` function sees it."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote
+from pubsub_cluster.readers.containers import Place
+from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
+from pubsub_cluster.readers.encodings import to_utf8
+from pubsub_cluster.readers.options import ReadOptions
+from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, Stream
+
+LINE_SIZE_BYTES_MAX = 16 << 20
+NOTES_PER_FILE_MAX = 20
+
+encode_record = msgspec.json.Encoder(decimal_format="number", enc_hook=str).encode
+_WHOLE_LINE = re.compile(rb"\s*+[^\n]++\n")
+
+
+class Source:
+    """A file's content, and the means to report on it.
+
+    Attributes
+    ----------
+    name, path, suffix : str
+    options : ReadOptions
+    is_live : bool
+        It comes through a pipe.
+    head : bytes
+        The first 256 KiB; from a pipe, at least one line.
+    stream : Stream
+        The content, with `chunks()` and `random_access()`. For a text format, it and `head` are UTF-8
+        without a byte order mark.
+    """
+
+    def __init__(
+        self,
+        place: Place,
+        stream: Stream,
+        options: ReadOptions,
+        is_live: bool,
+        on_bad: OnBad,
+        on_note: OnNote,
+    ) -> None:
+        self.name, self.path = place.name, place.path
+        self.suffix = PurePosixPath(place.name).suffix.lower()
+        self.options = options
+        self.is_live = is_live
+        self.stream = stream
+        self._on_bad, self._on_note = on_bad, on_note
+        self._noted: set[str] = set()
+        self.head = stream.head(self._is_enough)[:SAMPLE_SIZE_BYTES]
+
+    def decode(self) -> None:
+        """Convert `stream` and `head` to UTF-8. The reader calls this once no binary format applies."""
+        text = Stream(to_utf8(self.stream.chunks(), self.head, self.options.encoding, self.note))
+        head = text.head(self._is_enough)
+        if head.startswith(codecs.BOM_UTF8):
+            text.read(len(codecs.BOM_UTF8))
+        chunks = text.chunks()
+        if head.count(b"\r") > head.count(b"\n") and re.match(rb"[^\r\n]*+\r++(?!\n)", head):
+            chunks = (chunk.replace(b"\r\n", b"\n").replace(b"\r", b"\n") for chunk in chunks)
+        self.stream = Stream(chunks)
+        self.head = self.stream.head(self._is_enough)[:SAMPLE_SIZE_BYTES]
+
+    def wait_for_lines(self, count: int) -> None:
+        """Extend the `head` of a pipe to `count` lines."""
+        head = self.stream.head(lambda data: len(data) >= SAMPLE_SIZE_BYTES or data.count(b"\n") >= count)
+        self.head = head[:SAMPLE_SIZE_BYTES]
+
+    def whole_lines(self) -> Iterator[bytes | None]:
+        """Yield runs of lines without the last line feed, and None in place of a line that is too long."""
+        rest: list[bytes] = []
+        rest_bytes = 0
+        for chunk in self.stream.chunks():
+            first, last = chunk.find(b"\n"), chunk.rfind(b"\n")
+            was_too_long = rest_bytes > LINE_SIZE_BYTES_MAX
+            rest_bytes += first if first >= 0 else len(chunk)
+            if rest_bytes > LINE_SIZE_BYTES_MAX:
+                rest = []
+                if not was_too_long:
+                    yield None
+                if first < last:
+                    yield chunk[first + 1 : last]
+            elif first < 0:
+                rest.append(chunk)
+            else:
+                yield b"".join([*rest, memoryview(chunk)[:last]])
+            if last >= 0:
+                rest, rest_bytes = [chunk[last + 1 :]], len(chunk) - last - 1
+        if any(rest):
+            yield b"".join(rest)
+
+    def line_blocks(self) -> Iterator[Block]:
+        """Yield the lines as they arrive, with their carriage returns; report those that are too long."""
+        number = 1
+        for text in self.whole_lines():
+            if text is None:
+                self.bad(number, too_long("line"))
+                number += 1
+                continue
+            lines = text.split(b"\n")
+            yield self.block(range(number, number + len(lines)), lines)
+            number += len(lines)
+
+    def blocks(
+        self, records: Iterable[tuple[int, Mapping[str, Any] | bytes]], has_line_numbers: bool = True
+    ) -> Iterator[Block]:
+        """Group numbered records, dictionaries or JSON, into blocks.
+
+        To follow a pipe without delay, call this once for each of `line_blocks`.
+        """
+        block, size_bytes = [], 0
+        failure = None
+        try:
+            for number, record in records:
+                line = record if isinstance(record, bytes) else encode_record(record)
+                block.append((number, line))
+                size_bytes += len(line)
+                if size_bytes >= CHUNK_SIZE_BYTES:
+                    yield self._block_of(block, has_line_numbers)
+                    block, size_bytes = [], 0
+        except EventError as error:
+            failure = error
+        if block:
+            yield self._block_of(block, has_line_numbers)
+        if failure is not None:
+            raise failure
+
+    def block(
+        self, numbers: Sequence[int], lines: list[bytes], has_line_numbers: bool = True, table: Any = None
+    ) -> Block:
+        """Return one block of this file."""
+        return Block(
+            self.name, numbers, lines, path=self.path, has_line_numbers=has_line_numbers, table=table
+        )
+
+    def bad(self, line: int, error: PubSubError) -> None:
+        """Report a record that cannot be read. To give up on the file, raise `EventError` instead."""
+        self._on_bad(BadLine(self.name, line, error, self.path))
+
+    def note(self, text: str, topic: str | None = None) -> None:
+        """Tell the user how the file was read, once per `topic` or text."""
+        if (topic or text) not in self._noted and len(self._noted) <= NOTES_PER_FILE_MAX:
+            self._noted.add(topic or text)
+            is_shown = len(self._noted) <= NOTES_PER_FILE_MAX
+            self._on_note(Note(self.path, text if is_shown else "further notes are not shown."))
+
+    def _block_of(self, records: list[tuple[int, bytes]], has_line_numbers: bool) -> Block:
+        return self.block([number for number, _ in records], [line for _, line in records], has_line_numbers)
+
+    def _is_enough(self, data: bytes) -> bool:
+        return len(data) >= SAMPLE_SIZE_BYTES or (self.is_live and _WHOLE_LINE.match(data) is not None)
+
+
+def too_long(what: str, remedy: str = "Make the event smaller.") -> EventError:
+    """Return the error for a record beyond `LINE_SIZE_BYTES_MAX`."""
+    return EventError(f"the {what} is too long, in bytes", limit=LINE_SIZE_BYTES_MAX, remedy=remedy)

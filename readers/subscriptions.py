@@ -1,0 +1,116 @@
+"""Reads subscriptions: lines of text or JSON, JSON documents, and tables with an ``expr`` column."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from pubsub_cluster.language.errors import CallerError, EventError, ExpressionError
+from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, read_item
+from pubsub_cluster.readers.blocks import BadLine, Block, OnBad, OnNote, parse_line
+from pubsub_cluster.readers.containers import UnsupportedFormatError
+from pubsub_cluster.readers.formats.csv_rows import dialect_of
+from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, Format, refuse_markup
+from pubsub_cluster.readers.options import ReadOptions
+from pubsub_cluster.readers.reader import Inputs, Reader
+from pubsub_cluster.readers.source import Source, encode_record
+
+_TABLES = ("csv", "parquet", "arrow")
+_LINES = NDJSON._replace(read=Source.line_blocks)
+_WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
+
+
+class SubscriptionReader(Reader):
+    """Reads subscriptions as `Client.subscribe_many` takes them. The parameters are those of `Reader`."""
+
+    def __init__(
+        self,
+        inputs: Inputs,
+        options: ReadOptions | None = None,
+        *,
+        on_bad: OnBad | None = None,
+        on_note: OnNote | None = None,
+    ) -> None:
+        options = replace(options or ReadOptions(), text_columns=("*",))
+        super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
+
+    def items(
+        self, owner: str | None = None, as_it_is: bool = False
+    ) -> Iterator[tuple[Block, int, dict[str, Any]]]:
+        """Yield each subscription after its block and number; see `read_item` for the arguments."""
+        for block in self.blocks():
+            is_table = block.format in _TABLES
+            for number, line in zip(block.numbers, block.lines, strict=True):
+                try:
+                    item = read_item(_row_item(line) if is_table else line, owner, as_it_is)
+                except CallerError as error:
+                    self.bad(BadLine(block.file, number, error, block.path))
+                    continue
+                if item is not None:
+                    yield block, number, item
+
+    def _text_format(self, source: Source) -> Format:
+        head = source.head.lstrip()
+        if source.options.records is None and not _WRAPPER.match(head):
+            # The lists in an expression are no reason for a hint about wrappers.
+            source.options = replace(source.options, records=".")
+        if JSON.detect(head) or (re.match(rb'\[\s*"', head) and b"\n" not in head.rstrip()):
+            return JSON
+        if not head or head.startswith(b"{"):
+            return NDJSON
+        if re.search(rb"(?m)^detection:\s*$", head):
+            raise UnsupportedFormatError(
+                "a Sigma rule", "Name the file *.yml, and load it with --format sigma."
+            )
+        refuse_markup(head)
+        try:
+            dialect = dialect_of(source)
+        except EventError:
+            return _LINES
+        if "expr" in map(str.lower, dialect.columns) and not re.match(r"#.|--|//", dialect.columns[0]):
+            return CSV
+        if dialect.is_regular and all(re.fullmatch(r"(\w[\w.-]*( \w+)?)?", name) for name in dialect.columns):
+            kind = "TSV" if dialect.separator.isspace() else "CSV"
+            raise EventError(
+                f"this looks like {kind}, but no column is named expr",
+                seen=list(dialect.columns),
+                remedy="Rename the column that holds the expressions.",
+            )
+        return _LINES
+
+
+def _row_item(line: bytes) -> bytes:
+    """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata."""
+    item: dict[str, Any] = {}
+    extra = {}
+    for name, cell in (parse_line(line) or {}).items():
+        key, value = name.lower(), cell.strip() if isinstance(cell, str) else cell
+        if key not in ITEM_KEYS:
+            if (spelled := re.sub("[ -]", "_", key)) in ITEM_KEYS:
+                item[spelled] = value
+            else:
+                extra[name] = value
+        elif key in ("expr", "metadata") and isinstance(value, str) and value.startswith("{"):
+            item[key] = parse_line(value.encode())
+        elif value != "":
+            item[key] = value
+    if "expr" not in item:
+        raise ExpressionError(
+            "the row has no expression", seen=[*item, *extra], remedy="Put it in a column named expr."
+        )
+    if extra and isinstance(metadata := item.get("metadata", {}), dict):
+        item["metadata"] = extra | metadata
+    return encode_record(item)
+
+
+def read_subscriptions(
+    inputs: Inputs, *, owner: str | None = None, on_bad: OnBad | None = None, **options: Any
+) -> Iterator[dict[str, Any]]:
+    """Yield the subscriptions of files, folders or archives, for `subscribe_many`.
+
+    `owner` applies to those that name none. The other arguments are those of `read_events`.
+    """
+    reader = SubscriptionReader(inputs, ReadOptions(**options), on_bad=on_bad)
+    return (item for _, _, item in reader.items(owner))
