@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import date, time, timedelta
 from itertools import repeat
 from typing import Any, NoReturn, TypeAlias
 
@@ -18,6 +18,7 @@ from pubsub_cluster.language.errors import DomainError, EventError, LimitError, 
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.raw_batch import Value
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
+from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import check_name, is_wide, utf8_size_bytes
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
@@ -28,8 +29,6 @@ _READERS_MAX = 16
 _CONTAINERS = (dict, list, tuple)
 # Size of each reader's cache of spelling suggestions.
 _SUGGESTIONS_MAX = 256
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND = timedelta(microseconds=1)
 
 # Domains whose canonical value is the value itself when it has exactly this type.
 _UNCHANGED_TYPE: dict[DomainKind, type] = {
@@ -49,7 +48,10 @@ class EventReader:
         self.limits = limits
         self._values_max = limits.event_values_max
         self._known_names: set[str] = set()
-        self._declared = {each.name: (each, _UNCHANGED_TYPE.get(each.domain)) for each in schema.attributes}
+        self._declared = {
+            each.name: (each, None if each.is_scaled else _UNCHANGED_TYPE.get(each.domain))
+            for each in schema.attributes
+        }
         self._numbers = {each.name: _numbers_of_values(each) for each in schema.attributes if each.values}
         self._suggestions: dict[str, str | None] = {}
 
@@ -100,8 +102,10 @@ class EventReader:
             if not value.isascii() or len(value) > self.limits.string_size_bytes_max:
                 value = repair_text(value)
                 self.check_text(name, value)
+        elif isinstance(value, date) and value == value:  # pandas.NaT is a datetime
+            value = iso_text(value)
         elif type(value) is not int:
-            value = self._checked_scalar(name, value)
+            self.check_scalar(name, value)
         return self._declared_value(name, value)
 
     def check_name(self, name: Any) -> None:
@@ -148,15 +152,6 @@ class EventReader:
                 remedy=_remedy_of(value),
                 attribute=name,
             )
-
-    def _checked_scalar(self, name: str, value: Any) -> Any:
-        """Validate a scalar, converting a datetime to microseconds for a timestamp attribute."""
-        if _is_instant(value):
-            declared = self._declared.get(name)
-            if declared is not None and declared[0].domain is DomainKind.TIMESTAMP:
-                return (value - _EPOCH) // _MICROSECOND
-        self.check_scalar(name, value)
-        return value
 
     def _declared_value(self, name: str, value: Value) -> Value:
         """Return the canonical form of a checked scalar, or raise `EventError`."""
@@ -211,8 +206,8 @@ def flatten_event(event: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DE
     Parameters
     ----------
     event : object
-        A dictionary with text keys, of JSON values as Python has them. Where an attribute is declared as
-        `timestamp`, also a `datetime` with an offset.
+        A dictionary with text keys, of JSON values as Python has them. A `date` or `datetime` counts as
+        its ISO string.
     schema : Schema
         Values of declared attributes are brought to their canonical form.
     limits : Limits
@@ -287,14 +282,7 @@ def _refuse_depth(limits: Limits) -> NoReturn:
     )
 
 
-def _is_instant(value: Any) -> bool:
-    # pandas.NaT is a datetime whose `utcoffset` raises.
-    return isinstance(value, datetime) and value.tzinfo is not None and value.utcoffset() is not None
-
-
 def _remedy_of(value: Any) -> str | None:
-    if _is_instant(value):
-        return "Declare the attribute as `timestamp`, or send RFC 3339 text or integer microseconds."
     # Compare type names to avoid importing NumPy.
     if isinstance(value, date | time | timedelta) or type(value).__name__ in ("datetime64", "timedelta64"):
         return (

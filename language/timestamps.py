@@ -1,14 +1,15 @@
-"""Parses RFC 3339 timestamps.
+"""Converts timestamps between text, `datetime` and microseconds since the epoch.
 
-Other ISO 8601 forms (week dates, no offset, commas) are rejected because parsers disagree on them. Unlike
-`datetime`, this supports all years from 0000 to 9999.
+`timestamp_us` reads strict RFC 3339; `local_timestamp_us` also reads dates and the common ISO 8601 variants.
+Week dates and decimal commas are rejected because parsers disagree on them.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-from datetime import date
-from typing import Final
+from datetime import UTC, date, datetime, timedelta, tzinfo
+from typing import Any, Final
 
 from pubsub_cluster.language.errors import WindowError
 
@@ -16,6 +17,14 @@ _RFC_3339: Final = re.compile(
     r"([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2}):([0-9]{2})(?:\.([0-9]+))?"
     r"(?:[Zz]|([+-])([0-9]{2}):([0-9]{2}))"
 )
+_ISO_8601: Final = re.compile(
+    r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9]{2}:[0-9]{2})(:[0-9]{2}(?:\.[0-9]+)?)?"
+    r"(?:([Zz]| UTC)| ?([+-][0-9]{2})(?::?([0-9]{2}))?)?)?"
+)
+UNIT_NS: Final = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
+"""Nanoseconds in each unit that a timestamp attribute may declare."""
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND: Final = timedelta(microseconds=1)
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _LEAP_CYCLE_DAYS: Final = 146_097  # 400 years; the Gregorian calendar repeats after them
 
@@ -49,18 +58,72 @@ def timestamp_us(text: str) -> int | None:
     return seconds * 1_000_000 + int((fraction or "0")[:6].ljust(6, "0"))
 
 
-def parse_timestamp(name: str, text: str | None) -> int | None:
-    """Parse RFC 3339 text or integer microseconds since the epoch, or raise `WindowError`."""
-    if text is None:
-        return None
-    if text.lstrip("-").isdecimal():
-        return int(text)
-    instant_us = timestamp_us(text)
-    if instant_us is None:
+def local_timestamp_us(text: str, zone: tzinfo = UTC) -> int | None:
+    """As `timestamp_us`, but the time, its seconds and the offset are optional; `zone` is the default."""
+    if (instant_us := timestamp_us(text)) is not None or (found := _ISO_8601.fullmatch(text)) is None:
+        return instant_us
+    day, time, seconds, utc, hours, minutes = found.groups()
+    offset = f"{hours}:{minutes or '00'}" if hours else "Z"
+    instant_us = timestamp_us(f"{day}T{time or '00:00'}{seconds or ':00'}{offset}")
+    return instant_us if instant_us is None or utc or hours else wall_clock_us(instant_us, zone)
+
+
+def wall_clock_us(wall_us: int, zone: tzinfo) -> int:
+    """Return the instant at which clocks in `zone` show a time; a clock change uses the old offset."""
+    try:
+        return datetime_us((EPOCH + timedelta(microseconds=wall_us)).replace(tzinfo=zone))
+    except OverflowError:  # zones are undefined outside the years 1 to 9999
+        return wall_us
+
+
+def datetime_us(moment: datetime) -> int:
+    """Return an aware `datetime` as microseconds since the epoch."""
+    return (moment - EPOCH) // _MICROSECOND
+
+
+def iso_text(value: date) -> str:
+    """Return the string that stands for a date or datetime; an aware one is written in UTC, with ``Z``."""
+    if not isinstance(value, datetime):
+        return value.isoformat()
+    value = datetime.combine(value.date(), value.timetz())  # drops the nanoseconds of pandas
+    if value.utcoffset() is not None:
+        with contextlib.suppress(OverflowError):
+            return value.astimezone(UTC).isoformat().replace("+00:00", "Z")
+    return value.isoformat()
+
+
+def validity_us(name: str, value: Any) -> Any:
+    """Convert a validity bound given as a date, datetime or text; other values are checked by the receiver.
+
+    Raises
+    ------
+    WindowError
+        Text that is not a timestamp, or a time of day without an offset.
+    """
+    if isinstance(value, date):
+        value = value.isoformat()
+    if not isinstance(value, str):
+        return value
+    found = _ISO_8601.fullmatch(value)
+    # No schema gives a zone here, and `datetime.now()` and `datetime.utcnow()` look the same.
+    if found and found[2] and not (found[4] or found[5]):
+        raise WindowError(
+            f"{name} has no time zone",
+            seen=value,
+            remedy="Add Z or an offset; in Python, use datetime.now(UTC) or .astimezone().",
+        )
+    if (instant_us := local_timestamp_us(value)) is None:
         raise WindowError(
             f"{name} is not a timestamp",
-            seen=text,
-            limit="RFC 3339 text with an offset, or microseconds since the epoch",
+            seen=value,
+            limit="a date, RFC 3339 text with an offset, or microseconds since the epoch",
             remedy="Write it like 2026-01-31T12:00:00Z.",
         )
     return instant_us
+
+
+def parse_timestamp(name: str, text: str | None) -> int | None:
+    """Parse a date, RFC 3339 text or integer microseconds since the epoch, or raise `WindowError`."""
+    if text is None:
+        return None
+    return int(text if re.fullmatch(r"-?\d{1,100}", text) else validity_us(name, text))

@@ -45,6 +45,14 @@ def number_key(number: int | float) -> tuple[int, float]:
     return (INT64_MAX if number > 0 else INT64_MIN), number
 
 
+def python_scalar(value: np.generic) -> object:
+    """Return a NumPy scalar as a Python value; `item` alone turns nanosecond times into integers."""
+    if value.dtype.kind in "Mm" and type(value.item()) is int:
+        plain = value.astype(f"{value.dtype.kind}8[us]").item() if "ns" in value.dtype.name else 0
+        return value if type(plain) is int else plain
+    return value.item()
+
+
 def is_wide(value: object) -> bool:
     """Return whether `value` is an integer outside the signed 64-bit range."""
     return type(value) is int and not INT64_MIN <= value <= INT64_MAX

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
+from pubsub_cluster.language.timestamps import UNIT_NS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -90,9 +91,19 @@ def add_domain(
 @click.argument("name")
 @click.option("--domain", required=True, help="A kind (float, string ...) or the name of an added domain.")
 @click.option("--unique", is_flag=True, help="Allow at most one value per event, in every event type.")
+@click.option("--unit", type=click.Choice(list(UNIT_NS)), help="Timestamp: unit of numbers [default: us].")
+@click.option("--zone", help="Timestamp: zone of times without an offset [default: UTC].")
 @cluster_options
 @json_option
-def add_attribute(connect: Callable[[], Client], name: str, domain: str, unique: bool, as_json: bool) -> None:
+def add_attribute(
+    connect: Callable[[], Client],
+    name: str,
+    domain: str,
+    unique: bool,
+    unit: str | None,
+    zone: str | None,
+    as_json: bool,
+) -> None:
     """Declare the attribute NAME.
 
     \b
@@ -101,7 +112,7 @@ def add_attribute(connect: Callable[[], Client], name: str, domain: str, unique:
       pubsub-cluster schema add-attribute kind --domain category
     """
     with connect() as client:
-        _print_result(client.schema_add_attribute(name, domain, unique=unique), as_json)
+        _print_result(client.schema_add_attribute(name, domain, unique=unique, unit=unit, zone=zone), as_json)
 
 
 @schema.command("extend-type")
@@ -185,6 +196,9 @@ def _describe_attribute(item: TypeAttribute) -> str:
 
 def _describe_domain(attribute: Attribute) -> str:
     words = [str(attribute.domain), *["ordered"] * attribute.ordered, *["unique"] * attribute.unique]
+    words += [
+        f"{key} {value}" for key, value in (("unit", attribute.unit), ("zone", attribute.zone)) if value
+    ]
     if attribute.values:
         shown = ", ".join(attribute.values[:VALUES_SHOWN])
         more = len(attribute.values) - VALUES_SHOWN

@@ -34,7 +34,15 @@ class SchemaCalls:
         """
         return await self._schema("add_domain", domain.to_json())
 
-    async def schema_add_attribute(self, name: str, domain: str, *, unique: bool = False) -> Schema:
+    async def schema_add_attribute(
+        self,
+        name: str,
+        domain: str,
+        *,
+        unique: bool = False,
+        unit: str | None = None,
+        zone: str | None = None,
+    ) -> Schema:
         """Declare an attribute for use in event types; return the new schema.
 
         Parameters
@@ -44,6 +52,8 @@ class SchemaCalls:
             A built-in domain that needs no value list (``"float"``), or a named domain.
         unique : bool
             Allow at most one value per event, in every type.
+        unit, zone : str, optional
+            For a timestamp; see `Attribute`.
 
         Raises
         ------
@@ -53,6 +63,7 @@ class SchemaCalls:
             Unknown domain.
         """
         definition = {"name": name, "domain": domain, "unique": unique}
+        definition |= {key: value for key, value in (("unit", unit), ("zone", zone)) if value is not None}
         return await self._schema("add_attribute", definition)
 
     async def schema_extend_type(self, event_type: str, attribute: str, *, multiple: bool = False) -> Schema:

@@ -9,15 +9,20 @@ from __future__ import annotations
 
 import difflib
 import enum
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, tzinfo
+from fractions import Fraction
+from functools import lru_cache
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 from pubsub_cluster.language.errors import CallerError, DomainError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.schema.declarations import check_keys, flag, nearest, number_tree
-from pubsub_cluster.language.timestamps import timestamp_us
+from pubsub_cluster.language.timestamps import UNIT_NS, local_timestamp_us
 
 
 class DomainKind(enum.StrEnum):
@@ -45,7 +50,7 @@ _EXPECTED: Final = {
     DomainKind.FLOAT: "a number (not NaN; integers must fit 64 bits)",
     DomainKind.STRING: "a string",
     DomainKind.BOOLEAN: "true or false",
-    DomainKind.TIMESTAMP: "RFC 3339 text with an offset, or integer microseconds since the epoch",
+    DomainKind.TIMESTAMP: "a date, RFC 3339 text, or an integer in its `unit` (default: microseconds)",
     DomainKind.ENUMERATED: "one of the declared values",
     DomainKind.HIERARCHICAL: "a path of the declared tree",
 }
@@ -67,6 +72,11 @@ class Attribute:
         Enumerated only: the list's order is meant, so ``< <= > >=`` and ``between`` are allowed.
     unique : bool
         An event has at most one value; one with several is refused.
+    unit : {"s", "ms", "us", "ns"}, optional
+        Timestamp only: what numbers count since the epoch. Without it they are whole microseconds.
+    zone : str, optional
+        Timestamp only: the zone of dates and times without an offset, such as ``Europe/Berlin`` or
+        ``+02:00``. The default is UTC.
     """
 
     name: str
@@ -74,6 +84,8 @@ class Attribute:
     values: tuple[str, ...] = ()
     ordered: bool = False
     unique: bool = False
+    unit: str | None = None
+    zone: str | None = None
     _number: Mapping[str, int] = field(init=False, repr=False, compare=False)
     _last: tuple[int, ...] = field(init=False, repr=False, compare=False)
 
@@ -81,6 +93,7 @@ class Attribute:
         object.__setattr__(self, "domain", _domain_kind(self.name, self.domain))
         object.__setattr__(self, "values", tuple(self.values))
         self._check()
+        self._check_unit_and_zone()
         number: Mapping[str, int] = {}
         last: tuple[int, ...] = ()
         if self.domain is DomainKind.ENUMERATED:
@@ -113,12 +126,40 @@ class Attribute:
                 remedy="Numbers, strings and timestamps are ordered anyway.",
             )
 
+    def _check_unit_and_zone(self) -> None:
+        what = f"attribute {self.name!r}"
+        if (self.unit, self.zone) != (None, None) and self.domain is not DomainKind.TIMESTAMP:
+            raise CallerError(f"{what}: `unit` and `zone` are for timestamps", seen=str(self.domain))
+        if self.unit not in (None, *UNIT_NS):
+            raise CallerError(f"{what}: unknown `unit`", seen=self.unit, limit=list(UNIT_NS))
+        try:
+            _time_zone(self.zone)
+        except (KeyError, ValueError, TypeError, OSError):
+            raise CallerError(
+                f"{what}: unknown `zone`",
+                seen=self.zone,
+                limit="an IANA name such as Europe/Berlin, or an offset such as +02:00",
+                remedy="If the name is right, install the tzdata package.",
+            ) from None
+
+    @property
+    def time_zone(self) -> tzinfo:
+        """The zone of timestamps that have no offset."""
+        return _time_zone(self.zone)
+
+    @property
+    def is_scaled(self) -> bool:
+        """Whether integers must be converted to microseconds."""
+        return self.unit not in (None, "us")
+
     def to_json(self) -> dict[str, Any]:
         """Return the form that `read_attribute` reads, without members that have their default."""
         item: dict[str, Any] = {"name": self.name, "domain": str(self.domain)}
         if self.values:
             item["values"] = list(self.values)
-        item.update({member: True for member in ("ordered", "unique") if getattr(self, member)})
+        item.update(
+            {key: value for key in ("ordered", "unique", "unit", "zone") if (value := getattr(self, key))}
+        )
         return item
 
     @property
@@ -222,13 +263,16 @@ class Domain:
     kind : DomainKind
     values : tuple of str
     ordered : bool
-        These three as in `Attribute`.
+    unit, zone : str, optional
+        These five as in `Attribute`.
     """
 
     name: str
     kind: DomainKind
     values: tuple[str, ...] = ()
     ordered: bool = False
+    unit: str | None = None
+    zone: str | None = None
 
     def __post_init__(self) -> None:
         example = self.attribute(self.name)  # checks all of it
@@ -243,7 +287,7 @@ class Domain:
 
     def attribute(self, name: str, unique: bool = False) -> Attribute:
         """Return an attribute of this domain."""
-        return Attribute(name, self.kind, self.values, self.ordered, unique)
+        return Attribute(name, self.kind, self.values, self.ordered, unique, self.unit, self.zone)
 
     def to_json(self) -> dict[str, Any]:
         """Return the form that `read_domain` reads, without members that have their default."""
@@ -263,11 +307,16 @@ def _converted(attribute: Attribute, value: Any, is_constant: bool = False) -> b
     elif domain in _LISTED:
         if kind is str and (number := attribute._number.get(value)) is not None:
             return number
+    elif attribute.unit is not None and (kind is int or (kind is float and math.isfinite(value))):
+        # Use a float's decimal digits: in binary, 0.3 seconds are just under 300,000 microseconds.
+        count = value if kind is int else Fraction(repr(value))
+        if INT64_MIN <= (scaled := count * UNIT_NS[attribute.unit] // 1_000) <= INT64_MAX:
+            return int(scaled)
     elif kind is int:
         if INT64_MIN <= value <= INT64_MAX or (domain is DomainKind.FLOAT and not is_constant):
             return value  # type: ignore[no-any-return]
     elif domain is DomainKind.TIMESTAMP:
-        if kind is str and (instant_us := timestamp_us(value)) is not None:
+        if kind is str and (instant_us := local_timestamp_us(value, attribute.time_zone)) is not None:
             return instant_us
     elif kind is float and value == value:
         return value  # type: ignore[no-any-return]
@@ -275,7 +324,7 @@ def _converted(attribute: Attribute, value: Any, is_constant: bool = False) -> b
 
 
 def read_attribute(item: Any, domains: Mapping[str, Domain] | None = None) -> Attribute:
-    """Read ``{"name", "domain", "values"?, "ordered"?, "unique"?}``.
+    """Read ``{"name", "domain", "values"?, "ordered"?, "unique"?, "unit"?, "zone"?}``.
 
     Parameters
     ----------
@@ -290,25 +339,27 @@ def read_attribute(item: Any, domains: Mapping[str, Domain] | None = None) -> At
     """
     name = item.get("name") if isinstance(item, dict) else None
     what = f"attribute {name!r}" if isinstance(name, str) and name else "an attribute's declaration"
-    check_keys(item, {"name", "domain", "values", "ordered", "unique"}, what)
+    check_keys(item, {"name", "domain", "values", "ordered", "unique", "unit", "zone"}, what)
     values = item.get("values", [])
     if not isinstance(values, list):
         raise CallerError(f"{what}: `values` is not a list", seen=values)
     flags = {member: flag(item, member, what) for member in ("ordered", "unique")}
     domain = item.get("domain")
     if domains and isinstance(domain, str) and (named := domains.get(domain)) is not None:
-        if values or flags["ordered"]:
+        if values or flags["ordered"] or "unit" in item or "zone" in item:
             raise CallerError(
-                f"{what}: its named domain already defines `values` and `ordered`",
+                f"{what}: its named domain already defines `values` and `ordered`, `unit` and `zone`",
                 seen=domain,
                 remedy="Leave them out.",
             )
         return named.attribute(item.get("name"), flags["unique"])
-    return Attribute(item.get("name"), domain, tuple(values), **flags)
+    return Attribute(
+        item.get("name"), domain, tuple(values), unit=item.get("unit"), zone=item.get("zone"), **flags
+    )
 
 
 def read_domain(item: Any) -> Domain:
-    """Read ``{"name", "domain", "values"?, "ordered"?}``, where ``domain`` is a kind.
+    """Read ``{"name", "domain", "values"?, "ordered"?, "unit"?, "zone"?}``, where ``domain`` is a kind.
 
     Raises
     ------
@@ -317,9 +368,9 @@ def read_domain(item: Any) -> Domain:
     """
     name = item.get("name") if isinstance(item, dict) else None
     what = f"domain {name!r}" if isinstance(name, str) and name else "a domain's declaration"
-    check_keys(item, {"name", "domain", "values", "ordered"}, what)
+    check_keys(item, {"name", "domain", "values", "ordered", "unit", "zone"}, what)
     found = read_attribute(item)
-    return Domain(found.name, found.domain, found.values, found.ordered)
+    return Domain(found.name, found.domain, found.values, found.ordered, found.unit, found.zone)
 
 
 def _domain_kind(name: Any, domain: Any) -> DomainKind:
@@ -333,3 +384,10 @@ def _domain_kind(name: Any, domain: Any) -> DomainKind:
             limit=kinds,
             remedy=nearest(_SYNONYMS.get(str(domain).lower(), str(domain).lower()), kinds),
         ) from None
+
+
+@lru_cache(maxsize=1_024)
+def _time_zone(name: str | None) -> tzinfo:
+    if name is None or name == "UTC":
+        return UTC
+    return datetime.strptime(name, "%z").tzinfo or UTC if name[:1] in ("+", "-") else ZoneInfo(name)

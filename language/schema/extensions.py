@@ -208,8 +208,12 @@ def _types_of(schema: Schema) -> EventTypes:
         raise SchemaConflictError(
             "the schema has no event types, so it cannot be extended",
             limit="schemas with `types`",
-            remedy='Start in an empty data directory with a schema that has "types" (an empty list is '
-            "enough). New declarations in an untyped schema could reject events that are valid today.",
+            remedy="Move the subscriptions to a cluster with the schema that you need:\n"
+            "  pubsub-cluster list > subscriptions.ndjson\n"
+            "  pubsub-cluster schema show --json > schema.json   # then add the declaration\n"
+            "  pubsub-cluster start --detach --data NEW --schema schema.json\n"
+            "  pubsub-cluster load subscriptions.ndjson --data NEW\n"
+            'Only a schema that has "types" (even an empty list) can be extended while it runs.',
         )
     return schema.types
 

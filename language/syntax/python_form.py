@@ -13,9 +13,13 @@ have before an event is there; asking raises `TypeError`. A condition is only a 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
 from typing import Any, TypeAlias
+from uuid import UUID
 
+import msgspec
 import numpy as np
 
 from pubsub_cluster.language.errors import ExpressionError
@@ -24,8 +28,10 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
+from pubsub_cluster.language.timestamps import iso_text
+from pubsub_cluster.language.values import python_scalar
 
-ConstantLike: TypeAlias = Constant | datetime
+ConstantLike: TypeAlias = Constant | date | time | timedelta | Decimal | UUID | Enum
 
 
 class Condition:
@@ -152,7 +158,7 @@ class NamedAttribute(AnyAttribute):
         self, lo: ConstantLike, hi: ConstantLike, *, lo_open: bool = False, hi_open: bool = False
     ) -> Condition:
         """One value lies between `lo` and `hi`, the ends included unless they are open."""
-        ends = {"lo": _constant(lo), "hi": _constant(hi)}
+        ends = {"lo": _bound(lo, not lo_open), "hi": _bound(hi, hi_open)}
         return _checked(Atom(self._name, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open))
 
     def exists(self) -> Condition:
@@ -173,7 +179,9 @@ class NamedAttribute(AnyAttribute):
     def _compare(self, operator: Operator, value: Any, ignore_case: bool = False) -> Condition:
         if isinstance(value, NamedAttribute):
             return _checked(Atom(self._name, operator, ignore_case=ignore_case, other=value._name))
-        return self._test(operator, value, ignore_case)
+        if operator in (Operator.EQ, Operator.NE) and len(_spellings(value)) > 1:
+            return (self.is_in if operator is Operator.EQ else self.not_in)([value], ignore_case=ignore_case)
+        return self._test(operator, _bound(value, operator in (Operator.GE, Operator.LT)), ignore_case)
 
 
 any_attribute = AnyAttribute()
@@ -226,17 +234,38 @@ def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:
         raise ExpressionError(
             "a list of values is needed, not a single string", seen=values, remedy="Put it in a list."
         )
-    return tuple([_constant(value) for value in values])
+    return tuple([constant for value in values for constant in _spellings(value)])
+
+
+def _spellings(value: Any) -> tuple[Any, ...]:
+    """Return the constants that equal a value: a datetime also equals its own ``isoformat()``."""
+    constant = _constant(value)
+    if isinstance(value, datetime) and value.isoformat() != constant:
+        return constant, value.isoformat()
+    return (constant,)
+
+
+def _bound(value: Any, is_start: bool) -> Any:
+    """Return the constant for one end of a range; `is_start` if the cut lies just before the value."""
+    constant = _constant(value)
+    # On an undeclared attribute times compare as strings, and "+" sorts before both a fraction and "Z".
+    return (
+        constant.replace("Z", "+00:00")
+        if is_start and isinstance(value, datetime) and type(constant) is str
+        else constant
+    )
 
 
 def _constant(value: Any) -> Any:
-    """Convert datetimes and NumPy scalars to constants; `check_atom` validates the result."""
-    if isinstance(value, datetime):
-        if value.utcoffset() is None:
-            raise ExpressionError(
-                "the datetime has no UTC offset",
-                seen=value,
-                remedy="Give it a tzinfo, such as UTC.",
-            )
-        return value.isoformat()
-    return value.item() if isinstance(value, np.generic) else value
+    """Convert a Python value as it is converted in an event; `check_atom` validates the result."""
+    if isinstance(value, Enum):
+        return _constant(value.value)
+    if isinstance(value, np.generic):
+        value = python_scalar(value)
+    if isinstance(value, date) and value == value:  # pandas.NaT is a datetime
+        return iso_text(value)
+    if isinstance(value, timedelta):  # msgspec refuses subclasses
+        value = timedelta(value.days, value.seconds, value.microseconds)
+    if isinstance(value, UUID | time | timedelta):
+        return msgspec.to_builtins(value)
+    return float(value) if isinstance(value, Decimal) and not value.is_nan() else value

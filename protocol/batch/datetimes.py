@@ -1,14 +1,19 @@
-"""Converts ``datetime64`` columns of any unit to microseconds since the epoch.
+"""Converts ``datetime64`` columns of any unit to microseconds since the epoch, and those to text.
 
 NumPy's own conversion overflows silently.
 """
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.language.limits import INT64_MAX
+
+TIME_KINDS = ("utc", "local", "date")
+"""What a time column holds: instants, times without a zone, or dates."""
 
 _LONGER_US = {
     "W": 7 * 86_400 * 10**6, "D": 86_400 * 10**6, "h": 3_600 * 10**6, "m": 60 * 10**6, "s": 10**6, "ms": 10**3
@@ -46,3 +51,28 @@ def timestamps_of(
     elif unit in _SHORTER_PER_US and step == 1:  # NumPy's rounding overflows near the minimum
         return np.floor_divide(array.astype(np.int64), _SHORTER_PER_US[unit])
     return array.astype("datetime64[us]").astype(np.int64)
+
+
+def time_kind(given: Any, array: npt.NDArray[np.datetime64]) -> str:
+    """Return the kind of a pandas, Arrow or NumPy column, whose zone was lost when it became `array`."""
+    kind: Any = (
+        getattr(given, "type", None)
+        if type(given).__module__.startswith("pyarrow")
+        else getattr(given, "dtype", None)
+    )
+    kind = getattr(kind, "value_type", kind)  # of an Arrow dictionary
+    if hasattr(kind, "categories"):
+        kind = kind.categories.dtype
+    if getattr(kind, "tz", None) is not None:
+        return "utc"
+    is_date = np.datetime_data(array.dtype)[0] in ("Y", "M", "W", "D") or str(kind).startswith("date64")
+    return "date" if is_date else "local"
+
+
+def iso_texts(values_us: npt.NDArray[np.int64], kind: str) -> list[str]:
+    """Return what `language.timestamps.iso_text` gives for each value of a time column."""
+    texts: list[str] = np.datetime_as_string(
+        values_us.view("datetime64[us]"), "D" if kind == "date" else "us"
+    ).tolist()
+    zone = "Z" if kind == "utc" else ""
+    return [text.removesuffix(".000000") + zone for text in texts]

@@ -16,6 +16,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import EventReader, refuse_count, refuse_several
+from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.raw_batch import (
     AttributeEntries,
     BooleanEntries,
@@ -27,7 +28,9 @@ from pubsub_cluster.language.raw_batch import (
 )
 from pubsub_cluster.language.schema import Attribute, DomainKind
 from pubsub_cluster.language.schema.event_types import checked_batch
-from pubsub_cluster.language.values import number_keys_float64, number_keys_int64
+from pubsub_cluster.language.timestamps import UNIT_NS, wall_clock_us
+from pubsub_cluster.language.values import encode_texts, number_keys_float64, number_keys_int64
+from pubsub_cluster.protocol.batch.datetimes import iso_texts
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES, ColumnView, split_columns
 
@@ -147,12 +150,18 @@ class _Column:
         if declared is not None:
             if declared.unique and self.view.list_offsets is not None:
                 self._refuse_several()
+            if self.view.time and declared.domain in (DomainKind.TIMESTAMP, DomainKind.STRING):
+                return self._times(self.view.time, declared)
+            if declared.unit is not None and self.view.type in (*INTEGER_BYTES, "float64"):
+                return self._scaled(declared, UNIT_NS[declared.unit])
             if self.view.type not in _TYPES_OF_DOMAIN[declared.domain]:
                 self._refuse_by_domain(np.arange(self.event.size), declared)
                 return None
+        elif self.view.time:
+            return self._times(self.view.time, None)
         if self.view.type == "utf8":
             return self._texts(declared)
-        values = self.view.values if self.row is None else self.view.values[self.row]
+        values = self._present()
         if self.view.type == "bool":
             return AttributeEntries(booleans=BooleanEntries(self.event, values.astype(np.uint8)))
         if self.view.type in INTEGER_BYTES:
@@ -167,6 +176,39 @@ class _Column:
         if declared is not None and declared.domain is DomainKind.INTEGER and part.any():
             self._refuse_by_domain(np.flatnonzero(part), declared)
         return AttributeEntries(numbers=NumberEntries(self.event, whole, part))
+
+    def _present(self) -> npt.NDArray[Any]:
+        return self.view.values if self.row is None else self.view.values[self.row]
+
+    def _times(self, kind: str, declared: Attribute | None) -> AttributeEntries:
+        values = self._present().astype(np.int64)
+        if declared is not None and declared.zone is not None and kind != "utc":
+            distinct, at = np.unique(values, return_inverse=True)
+            zone = declared.time_zone
+            values = np.array([wall_clock_us(one, zone) for one in distinct.tolist()], np.int64)[at]
+        numbers = NumberEntries(self.event, *number_keys_int64(values))
+        if declared is not None and declared.domain is DomainKind.TIMESTAMP:
+            return AttributeEntries(numbers=numbers)
+        offsets, data = encode_texts(iso_texts(values, kind))
+        texts = TextEntries(
+            self.event, offsets[:-1].copy(), offsets[1:].copy(), np.frombuffer(data, np.uint8)
+        )
+        # Existing subscriptions may compare an undeclared time column with microseconds: give it both.
+        return AttributeEntries(numbers=numbers if declared is None else None, texts=texts)
+
+    def _scaled(self, declared: Attribute, unit_ns: int) -> AttributeEntries:
+        """Convert counts of a timestamp's unit to microseconds."""
+        values = self._present()
+        if self.view.type == "float64":
+            found = [self._number_of(value, declared) for value in values.tolist()]
+            wrong = np.flatnonzero([number is None for number in found])
+            whole = np.array([number or 0 for number in found], np.int64)
+        else:
+            values, factor = values.astype(np.int64), max(unit_ns // 1_000, 1)
+            wrong = np.flatnonzero((values > INT64_MAX // factor) | (values < -(-INT64_MIN // factor)))
+            whole = values * factor // max(1_000 // unit_ns, 1)
+        self._refuse_by_domain(wrong, declared)
+        return AttributeEntries(numbers=NumberEntries(self.event, *number_keys_int64(whole)))
 
     def _texts(self, declared: Attribute | None) -> AttributeEntries:
         offsets = self.view.text_offsets
@@ -193,7 +235,7 @@ class _Column:
         for at, (first, last) in enumerate(zip(start.tolist(), end.tolist(), strict=True)):
             text = data[first:last]
             if text not in number_of:
-                number_of[text] = self._number_of_text(text.decode(), declared)
+                number_of[text] = self._number_of(text.decode(), declared)
             number = number_of[text]
             if number is None:
                 foreign.append(at)
@@ -202,9 +244,9 @@ class _Column:
         self._refuse_by_domain(np.array(foreign, dtype=np.int64), declared)
         return NumberEntries(self.event, *number_keys_int64(whole))
 
-    def _number_of_text(self, text: str, declared: Attribute) -> int | None:
+    def _number_of(self, value: Value, declared: Attribute) -> int | None:
         try:
-            number = self.reader.canonical(declared, text)
+            number = self.reader.canonical(declared, value)
         except EventError:
             return None
         assert isinstance(number, int)

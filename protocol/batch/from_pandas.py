@@ -61,19 +61,21 @@ def columns_of_pandas(given: Any) -> Mapping[str, Any] | None:
 def values_of_pandas(given: Any) -> tuple[Any, npt.NDArray[np.bool_] | None]:
     """Return a column's values (NumPy array, Arrow array or list) and its validity mask.
 
-    NaN is a value in a NumPy float column; in other columns `isna` decides.
+    `isna` decides what is missing, so NaN is.
 
     Parameters
     ----------
     given : pandas.Series, pandas.Index or an array of pandas
     """
     kind = given.dtype
-    if isinstance(kind, np.dtype) and kind.kind != "O":
+    if isinstance(kind, np.dtype) and kind.kind not in "Of":
         return given.to_numpy(), None
     if hasattr(kind, "pyarrow_dtype"):
         return getattr(given, "array", given).__arrow_array__(), None
     missing = np.asarray(given.isna(), np.bool_)
     valid = ~missing if missing.any() else None
+    if isinstance(kind, np.dtype) and kind.kind == "f":
+        return given.to_numpy(), valid
     if hasattr(kind, "categories"):
         return _of_categories(getattr(given, "array", given)), valid
     if hasattr(kind, "tz"):

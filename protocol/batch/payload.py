@@ -8,10 +8,10 @@ Formats, by ``header["format"]``; every header has ``event_count`` (n), integers
   (k = n, or the last offset): ``int64[k]``, ``int32[k]``, ``int16[k]``, ``int8[k]``, ``float64[k]``, for
   ``bool`` ``uint8[k]``, for ``utf8`` two buffers, ``offsets int64[k + 1]`` and the bytes.
 
-Only encoding errors are detected here; the cluster validates the events. NumPy scalars become plain values,
-and a `decimal.Decimal` the nearest double. A timezone-aware `datetime` becomes a MessagePack timestamp, which
-only timestamp attributes accept. A naive `datetime`, a `date` or a `time` becomes an ISO string, which they
-reject; checking each value here would double the cost of encoding.
+An ``int64`` column with ``"time"`` holds microseconds since the epoch (`datetimes.TIME_KINDS`).
+
+Only encoding errors are detected here; the cluster validates the events. `python_values` converts the values
+that JSON lacks.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ import io
 import sys
 from array import array
 from collections.abc import Mapping, Sequence
-from datetime import datetime
 from itertools import accumulate
 from typing import Any, NamedTuple, TypeAlias
 
@@ -33,14 +32,15 @@ from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.protocol.batch.datetimes import timestamps_of
+from pubsub_cluster.protocol.batch.datetimes import iso_texts, time_kind, timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
 from pubsub_cluster.protocol.batch.from_pandas import (
     columns_of_pandas,
-    is_missing,
     is_pandas,
     values_of_pandas,
 )
+from pubsub_cluster.protocol.batch.from_polars import columns_of_polars, is_polars, values_of_polars
+from pubsub_cluster.protocol.batch.python_values import plain_value
 from pubsub_cluster.protocol.batch.text_columns import Utf8Values, utf8_of_array
 
 Buffer: TypeAlias = bytes | bytearray | memoryview
@@ -193,9 +193,9 @@ def payload_from_columns(columns: Any) -> Payload:
     ----------
     columns : mapping of str to array or list, an Arrow table or record batch, or a pandas DataFrame
         One value per event: integers, floats, booleans or text as NumPy arrays, masked arrays, Arrow arrays,
-        pandas Series, lists or anything `numpy.asarray` takes; ``datetime64`` becomes integer microseconds.
-        None, NaT, NA and masked values are missing. A float NaN is a value, which the cluster refuses; only
-        in a column of pandas that is not of a NumPy type of floats it is missing. Columns of mixed or other
+        pandas Series, lists or anything `numpy.asarray` takes; ``datetime64`` becomes a time column.
+        None, NaT, NA, masked values and NaN from pandas are missing. Any other NaN is a value, which the
+        cluster refuses. Columns of mixed or other
         Python values (lists for several values, say) are sent as rows.
 
     Raises
@@ -207,10 +207,16 @@ def payload_from_columns(columns: Any) -> Payload:
         columns = of_arrow
     elif (of_pandas := columns_of_pandas(columns)) is not None:
         columns = of_pandas
+    elif is_polars(columns):
+        columns = columns_of_polars(columns)
     prepared = {name: _Column.of(name, values) for name, values in columns.items()}
     counts = {name: column.size for name, column in prepared.items()}
     if len(set(counts.values())) > 1:
-        raise CallerError("the columns have different lengths", seen=counts)
+        raise CallerError(
+            "the columns have different lengths",
+            seen=counts,
+            remedy="If this is one event, wrap it in a list.",
+        )
     event_count = next(iter(counts.values()), 0)
     described: list[dict[str, Any]] = []
     buffers: list[Buffer] = []
@@ -220,15 +226,18 @@ def payload_from_columns(columns: Any) -> Payload:
             return payload_from_dicts(_as_rows(prepared, event_count))
         column_type, is_masked, column_buffers = encoded
         described.append({"name": name, "type": column_type, "valid": is_masked, "many": False})
+        if column.time is not None:
+            described[-1]["time"] = column.time
         buffers += column_buffers
     return Payload({"format": "columns", "event_count": event_count, "columns": described}, buffers, {})
 
 
 class _Column(NamedTuple):
-    """A column's values (array, UTF-8 strings or Python list) and validity mask."""
+    """A column's values (array, UTF-8 strings or Python list), validity mask and kind of time."""
 
     values: npt.NDArray[Any] | Utf8Values | list[Any]
     valid: npt.NDArray[np.bool_] | None
+    time: str | None = None
 
     @property
     def size(self) -> int:
@@ -237,8 +246,12 @@ class _Column(NamedTuple):
 
     @classmethod
     def of(cls, name: str, given: Any) -> _Column:
-        valid = None
-        if is_arrow(given):
+        if is_polars(given):
+            given = values_of_polars(given)
+        source, valid = given, None
+        if is_arrow(given) and str(getattr(given, "type", "")).startswith("duration"):
+            given = given.to_pylist()
+        elif is_arrow(given):
             given, valid = values_of_arrow(name, given)
             if isinstance(given, Utf8Values):
                 return cls(given, valid)
@@ -252,7 +265,8 @@ class _Column(NamedTuple):
             column = cls.of(name, plain)
             if valid is not None and column.valid is not None:
                 valid = valid & column.valid
-            return cls(column.values, column.valid if valid is None else valid)
+            time = time_kind(source, plain) if column.time and not is_arrow(plain) else column.time
+            return cls(column.values, column.valid if valid is None else valid, time)
         array = np.asarray(given)
         if array.ndim != 1:
             raise _not_a_column(name, given, array)
@@ -262,7 +276,9 @@ class _Column(NamedTuple):
             timestamps = timestamps_of(array, valid)
             if isinstance(timestamps, list):
                 return cls(timestamps, None)
-            array = timestamps
+            return cls(timestamps, valid, time_kind(source, array))
+        if array.dtype.kind == "m":
+            return cls(msgspec.to_builtins(array.astype("timedelta64[us]").tolist()), valid)
         if array.dtype.kind == "U" and (texts := utf8_of_array(array)) is not None:
             return cls(texts, valid)
         if array.dtype.kind in "OUT":
@@ -271,7 +287,7 @@ class _Column(NamedTuple):
             raise CallerError(
                 f"column {name!r} has an unsupported dtype",
                 seen=str(array.dtype),
-                limit="booleans, integers, floats, datetime64, text and objects",
+                limit="booleans, integers, floats, datetime64, timedelta64, text and objects",
             )
         return cls(array, valid)
 
@@ -349,7 +365,9 @@ def _array_buffers(
 
 def _as_rows(columns: Mapping[str, _Column], event_count: int) -> list[dict[str, Any]]:
     rows: list[dict[str, Any]] = [{} for _ in range(event_count)]
-    for name, (values, valid) in columns.items():
+    for name, (values, valid, time) in columns.items():
+        if time is not None:
+            values = iso_texts(np.asarray(values), time)
         listed = values if isinstance(values, list) else values.tolist()
         kept = [True] * event_count if valid is None else valid.tolist()
         for row, value, is_kept in zip(rows, listed, kept, strict=True):
@@ -370,33 +388,12 @@ def _bytes_of(array: npt.NDArray[Any]) -> memoryview:
     return np.ascontiguousarray(array).data.cast("B") if array.size else memoryview(b"")
 
 
-def _plain_value(value: Any) -> Any:
-    """Return what MessagePack can carry for a value of a type that `msgspec` does not know."""
-    for plain in (str, float, int):
-        if isinstance(value, plain):
-            return plain(value)
-    if isinstance(value, np.generic) and value.dtype.kind in "biuf":
-        return value.item()
-    if isinstance(value, np.ndarray):
-        return value.tolist()
-    if is_missing(value):
-        return None
-    if isinstance(value, datetime) and value.utcoffset() is not None:  # pandas.Timestamp is a subclass
-        return datetime.combine(value.date(), value.timetz())
-    raise TypeError(f"a value of type {type(value).__name__} has no JSON form")
-
-
-_ENCODER = msgspec.msgpack.Encoder(enc_hook=_plain_value, decimal_format="number")
+_ENCODER = msgspec.msgpack.Encoder(enc_hook=plain_value, decimal_format="number")
 
 
 def _encoding_error(event_idx: int, event: Any, found: Exception) -> EventError:
     if isinstance(event, dict):
-        # Omit encodable values from the diagnosis: only the cluster knows which attributes are timestamps.
-        event = {
-            name: value
-            for name, value in event.items()
-            if not is_missing(value) and not (isinstance(value, datetime) and value.utcoffset() is not None)
-        }
+        event = {name: value for name, value in event.items() if not _is_encodable({name: value})}
     try:
         flatten_event(event)
     except EventError as refused:
@@ -405,6 +402,14 @@ def _encoding_error(event_idx: int, event: Any, found: Exception) -> EventError:
         error = EventError("the event cannot be encoded", seen=str(found))
     error.fields["event_index"] = event_idx
     return error
+
+
+def _is_encodable(value: Any) -> bool:
+    try:
+        pack_event(value)
+    except ENCODE_ERRORS:
+        return False
+    return True
 
 
 def _is_json(text: bytes) -> bool:

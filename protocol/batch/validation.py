@@ -17,6 +17,7 @@ import numpy.typing as npt
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
 from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.batch.datetimes import TIME_KINDS
 from pubsub_cluster.protocol.batch.payload import Buffer
 
 FORMATS = ("json", "msgpack", "columns")
@@ -44,6 +45,8 @@ class ColumnView(NamedTuple):
     values : int64[k], int32[k], int16[k], int8[k], float64[k] or uint8[k]
         For ``utf8`` the UTF-8 bytes.
     text_offsets : int64[k + 1] or None
+    time : str or None
+        One of `TIME_KINDS` if the values are microseconds since the epoch.
     """
 
     name: str
@@ -52,6 +55,7 @@ class ColumnView(NamedTuple):
     list_offsets: npt.NDArray[np.int64] | None
     values: npt.NDArray[Any]
     text_offsets: npt.NDArray[np.int64] | None
+    time: str | None = None
 
 
 def check_payload(
@@ -128,7 +132,7 @@ def split_columns(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> Itera
             raise ProtocolError(
                 "the batch has fewer buffers than its header says", seen=len(buffers)
             ) from None
-        yield ColumnView(name, column_type, valid, list_offsets, values, text_offsets)
+        yield ColumnView(name, column_type, valid, list_offsets, values, text_offsets, column.get("time"))
     if next(rest, None) is not None:
         raise ProtocolError("the batch has more buffers than its header says", seen=len(buffers))
 
@@ -172,7 +176,7 @@ def _check_column_list(columns: Any, limits: Limits) -> None:
     for column in columns:
         if not isinstance(column, Mapping):
             raise ProtocolError("the description of a column is not an object", seen=column)
-        _check_keys(column, {"name", "type", "valid", "many"})
+        _check_keys(column, {"name", "type", "valid", "many", "time"})
         name = check_name(column.get("name"), what="name of a column", limits=limits, error=ProtocolError)
         if name in names:
             raise ProtocolError("two columns have the same name", seen=name)
@@ -180,6 +184,12 @@ def _check_column_list(columns: Any, limits: Limits) -> None:
         if column.get("type") not in COLUMN_TYPES:
             raise ProtocolError(
                 f"column {name!r} has an unknown type", seen=column.get("type"), limit=list(COLUMN_TYPES)
+            )
+        if "time" in column and (column["time"] not in TIME_KINDS or column["type"] != "int64"):
+            raise ProtocolError(
+                f"`time` of column {name!r} is unknown, or the column is not int64",
+                seen=column["time"],
+                limit=list(TIME_KINDS),
             )
         for flag in ("valid", "many"):
             if type(column.get(flag, False)) is not bool:

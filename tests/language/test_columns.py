@@ -120,7 +120,10 @@ def test_arrow_times_lists_and_decimals() -> None:
         }
     )
     found, refused = events_of(table)
-    assert not refused and found == [{"when": (1_000_000,), "many": ("a", "b"), "sum": (2.5,)}, {}]
+    assert not refused and found == [
+        {"when": ("1970-01-01T00:00:01",), "many": ("a", "b"), "sum": (2.5,)},
+        {},
+    ]
     assert payload_from_columns({"t": arrow.array(["x", None])}).header["format"] == "columns"
 
 
@@ -145,12 +148,11 @@ def test_arrow_views_are_their_texts(values: list[str | None]) -> None:
 
 
 @needs_arrow
-def test_durations_are_refused_as_numpys_are() -> None:
+def test_durations_are_iso_strings() -> None:
     import pyarrow as arrow
 
-    for column in (np.array([1], "m8[s]"), arrow.array([1, None], arrow.duration("s"))):
-        with pytest.raises(CallerError, match=r"column 'x' has an unsupported d?type"):
-            payload_from_columns({"x": column})
+    for column in (np.array([1], "m8[s]"), arrow.array([1], arrow.duration("s"))):
+        assert events_of({"x": column}) == ([{"x": ("PT1S",)}], set())
 
 
 @needs_arrow

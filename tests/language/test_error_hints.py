@@ -5,8 +5,8 @@ from enum import StrEnum
 import pytest
 
 from pubsub_cluster.language.errors import ExpressionError, TextSyntaxError
-from pubsub_cluster.language.syntax.python_form import attr
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.wellformed import checked_constant
 from pubsub_cluster.language.values import check_name
 
 
@@ -36,4 +36,4 @@ def test_an_enum_constant_suggests_its_value() -> None:
         RED = "red"
 
     with pytest.raises(ExpressionError, match=r"type Colour.*`\.value`"):
-        attr("colour").equals(Colour.RED)
+        checked_constant(Colour.RED)

@@ -69,7 +69,7 @@ def test_flattened(event: dict[str, Any], flat: dict[str, Any]) -> None:
         ({"a": float("nan")}, "NaN"),
         ({"a": [float("nan")]}, "NaN"),
         ({"a": b"x"}, "unsupported type"),
-        ({"a": datetime.date(2013, 1, 1)}, "RFC 3339"),
+        ({"a": datetime.time(12)}, "RFC 3339"),
         ({"a": {1, 2}}, "unsupported type"),
     ],
 )
@@ -128,7 +128,7 @@ def test_declared_domains() -> None:
     "event",
     [
         {"n": 1.5}, {"n": "1"}, {"n": True}, {"n": float("inf")}, {"f": "x"}, {"s": 1}, {"b": 1}, {"t": 1.0},
-        {"t": "2013-01-01"}, {"e": "medium"}, {"e": 1}, {"h": "garden"}, {"n": [1, "x"]}, {"u": [1, 2]},
+        {"t": "2013-13-01"}, {"e": "medium"}, {"e": 1}, {"h": "garden"}, {"n": [1, "x"]}, {"u": [1, 2]},
     ],
 )  # fmt: skip
 def test_values_outside_their_domain(event: dict[str, Any]) -> None:
@@ -207,16 +207,13 @@ def test_an_instant_is_taken_where_the_attribute_is_one() -> None:
     flat = flatten_event({"t": SECOND, "s": "x"}, FLIGHTS)
     assert flat == {"t": (1_000_005,), "s": ("x",)}
     assert flatten_event({"t": [SECOND, before, 7]}, FLIGHTS)["t"] == (1_000_005, -62_135_596_800_000_000, 7)
-    for name in ("n", "s", "undeclared"):
-        with pytest.raises(EventError, match="Declare the attribute as `timestamp`"):
-            flatten_event({name: SECOND}, FLIGHTS)
-        with pytest.raises(EventError, match="Declare the attribute as `timestamp`"):
-            flatten_event({name: [SECOND]}, FLIGHTS)
+    for name in ("s", "undeclared"):
+        assert flatten_event({name: SECOND}, FLIGHTS) == {name: ("1970-01-01T00:00:01.000005Z",)}
+    with pytest.raises(EventError, match="domain integer"):
+        flatten_event({"n": SECOND}, FLIGHTS)
 
 
-@pytest.mark.parametrize(
-    "value", [SECOND.replace(tzinfo=None), SECOND.date(), SECOND.time(), datetime.timedelta(1)]
-)
+@pytest.mark.parametrize("value", [SECOND.time(), datetime.timedelta(1)])
 def test_what_is_no_instant_is_refused_everywhere(value: Any) -> None:
     for name in ("t", "s", "undeclared"):
         with pytest.raises(EventError, match="RFC 3339 text with an offset"):

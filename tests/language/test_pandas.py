@@ -72,24 +72,23 @@ def test_what_stands_for_missing_may_stand_anywhere(missing: Any) -> None:
     assert refused.fields["attribute"] == "foreign"
 
 
-def test_nan_is_missing_but_in_a_column_of_floats() -> None:
+def test_nan_is_missing_only_in_pandas() -> None:
     objects: Any = pd.Series(["a", np.nan], dtype="object")
     assert events_of({"x": objects})[:2] == ([{"x": ("a",)}, {}], set())
-    for column in (np.array([1.0, np.nan]), pd.Series([1.0, np.nan])):
-        assert events_of({"x": column})[:2] == ([{"x": (1,)}, {}], {1})
+    for column, refused in ((np.array([1.0, np.nan]), {1}), (pd.Series([1.0, np.nan]), set())):
+        assert events_of({"x": column})[:2] == ([{"x": (1,)}, {}], refused)
 
 
-def test_times_are_microseconds() -> None:
+def test_undeclared_time_columns_are_microseconds_and_text() -> None:
     second = EPOCH + datetime.timedelta(seconds=1)
     for zone in (None, "UTC", "Asia/Tokyo"):
         moment = second if zone is None else second.tz_localize("UTC").tz_convert(zone)
         for series in (pd.Series([moment, pd.NaT]), pd.Series([moment, pd.NaT]).astype("category")):
-            assert events_of({"t": series}) == ([{"t": (1_000_000,)}, {}], set(), "columns")
+            text = "1970-01-01T00:00:01" + ("Z" if zone else "")
+            assert events_of({"t": series}) == ([{"t": (1_000_000, text)}, {}], set(), "columns")
     rows = payload_of([{"t": second.tz_localize("UTC")}, {"t": second}])
     raw = decode_payload(rows.header, rows.buffers, Schema((Attribute("t", DomainKind.TIMESTAMP),)))
-    assert event_values(raw, 0) == {"t": (1_000_000,)} and set(rows.refused) == set(raw.refused) == {1}
-    with pytest.raises(CallerError, match="unsupported"):
-        events_of({"t": pd.Series([second - EPOCH])})
+    assert event_values(raw, 0) == event_values(raw, 1) == {"t": (1_000_000,)}
 
 
 def test_a_whole_dataframe() -> None:

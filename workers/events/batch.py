@@ -86,7 +86,8 @@ class EventBatch:
             and schema.types is None
             and len(header["columns"]) <= limits.event_values_max
         ):
-            self.dense = (column_reader or ColumnReader(schema, limits)).read(header, buffers)
+            wanted = None if scanner is None or scanner.wants_all else names.wanted
+            self.dense = (column_reader or ColumnReader(schema, limits)).read(header, buffers, wanted)
 
     @classmethod
     def of_flat(cls, flat: FlatBatch, names: NameTable) -> EventBatch:

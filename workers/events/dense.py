@@ -193,10 +193,11 @@ class PickedColumns:
 
 
 class _ReadPlan(NamedTuple):
-    """A column plan and its float columns, which must be checked for NaN."""
+    """A column plan, its float columns (checked for NaN) and its undeclared time columns."""
 
     plan: ColumnPlan
     floats: PickedColumns | None
+    times: Sequence[str] = ()
 
 
 class ColumnReader:
@@ -217,14 +218,19 @@ class ColumnReader:
         self._columns: list[Any] = []
         self._read_plan: _ReadPlan | None = _ReadPlan(ColumnPlan([]), None)
 
-    def read(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> DenseColumns | None:
+    def read(
+        self, header: Mapping[str, Any], buffers: Sequence[Buffer], wanted: Container[str] | None = None
+    ) -> DenseColumns | None:
         """Return the columns of a checked payload if they can be used as they are, None if they cannot.
 
         They can if none of the events is refused and no value is converted: one value per event at most, of
-        a type that the domain takes unchanged, no NaN, no text beyond the limit.
+        a type that the domain takes unchanged, no NaN, no text beyond the limit. An undeclared time column
+        needs converting only if it is `wanted`; None means every attribute.
         """
         read_plan = self._read_plan_for(header)
         if read_plan is None:
+            return None
+        if read_plan.times and (wanted is None or any(name in wanted for name in read_plan.times)):
             return None
         event_count = header["event_count"]
         if isinstance(buffers, ChunkBuffers):
@@ -249,7 +255,10 @@ class ColumnReader:
             self._read_plan = None
             if all(map(self._is_plain, columns)):
                 plan = ColumnPlan(columns)
-                self._read_plan = _ReadPlan(plan, _floats_of(plan))
+                times = [
+                    one["name"] for one in columns if "time" in one and not self._schema.get(one["name"])
+                ]
+                self._read_plan = _ReadPlan(plan, _floats_of(plan), times)
         self._known_columns += len(columns) + 1
         if self._known_columns > _KNOWN_COLUMNS_MAX:
             self._known.clear()
@@ -260,6 +269,11 @@ class ColumnReader:
     def _is_plain(self, column: Mapping[str, Any]) -> bool:
         declared = self._schema.get(column["name"])
         if column.get("many", False) or (declared is None and self._schema.closed):
+            return False
+        if "time" in column:
+            if declared is not None and declared.zone is not None and column["time"] != "utc":
+                return False
+        elif declared is not None and declared.is_scaled:
             return False
         return declared is None or column["type"] in _UNCHANGED_TYPES.get(declared.domain, frozenset())
 

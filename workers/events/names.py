@@ -7,7 +7,7 @@ from events; holders of numbers then ask again.
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 import numpy as np
 
@@ -44,7 +44,9 @@ class NameTable:
         self.epoch = 0
         self._default_flags = FORBIDDEN if schema.closed else _UNDECLARED
         self._flags = {
-            each.name: WANTED | _CANONICAL.get(each.domain, 0) | (UNIQUE if each.unique else 0)
+            each.name: WANTED
+            | (0 if each.is_scaled else _CANONICAL.get(each.domain, 0))
+            | (UNIQUE if each.unique else 0)
             for each in schema.attributes
         }
         self._reset()
@@ -53,6 +55,11 @@ class NameTable:
     def count(self) -> int:
         """All numbers are below this."""
         return self._state[kernels.NODE_COUNT]
+
+    @property
+    def wanted(self) -> Container[str]:
+        """The declared attributes and those passed to `want`."""
+        return self._flags
 
     def want(self, names: Sequence[str], flags: int | None = None) -> None:
         """Make the scanner emit these attributes, or give them other `flags`; known ones keep theirs."""

@@ -64,8 +64,10 @@ def _convert_values(flat: FlatBatch, documents: memoryview, batch_format: str, n
                     names.name_of(name), decode_event(token, batch_format)
                 )
             except EventError:  # the plain decoder reports the first fault of the whole event
-                first[flat.event_stop.searchsorted(row, "right")] = FALLBACK
-                continue
+                value = None
+        if value is None or type(value) is str:  # a datetime outside a timestamp attribute is a string
+            first[flat.event_stop.searchsorted(row, "right")] = FALLBACK
+            continue
         whole[row], part[row] = _key(value, row, wide)
     kind[rows] = KIND_NUMBER
     return flat._replace(

@@ -78,7 +78,7 @@ def test_canonical_values(domain: str, value: Any, expected: Any) -> None:
         ("boolean", "true"),
         ("timestamp", 1.0),
         ("timestamp", True),
-        ("timestamp", "1970-01-01T00:00:00"),
+        ("timestamp", "1970-01-01T00"),
         ("timestamp", 2**63),
         ("enumerated", "Low"),
         ("enumerated", 0),

@@ -57,7 +57,7 @@ a, b = attr("a"), attr("b")
         (a == np.bool_(True), "a = TRUE"),
         (a.is_in(np.array(["x", "y"])), "a IN ('x', 'y')"),
         (a < datetime(2013, 1, 1, tzinfo=UTC), "a < '2013-01-01T00:00:00+00:00'"),
-        (a < datetime(2013, 1, 1, tzinfo=timezone(-timedelta(hours=5))), "a < '2013-01-01T00:00:00-05:00'"),
+        (a < datetime(2013, 1, 1, tzinfo=timezone(-timedelta(hours=5))), "a < '2013-01-01T05:00:00+00:00'"),
     ],
 )
 def test_same_trees_as_the_text_form(condition: Condition, text: str) -> None:
@@ -117,7 +117,6 @@ def test_attributes_find_no_keys() -> None:
         lambda: a.between(1, None),
         lambda: a.equals(5, ignore_case=True),
         lambda: a.is_in([b]),
-        lambda: a == datetime(2013, 1, 1),
         lambda: attr("") == 1,
         lambda: attr(5) == 1,
         lambda: a == attr(""),

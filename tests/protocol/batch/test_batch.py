@@ -183,16 +183,15 @@ def test_columns_from_arrays_and_lists() -> None:
         "o": np.array(["x", None, "y"], dtype=object),
         "l": [None, 1, 2],
         "m": np.ma.MaskedArray([1.0, math.nan, 3.0], mask=[False, True, False]),
-        "t": np.array(["1970-01-01T00:00:01", "NaT", "1969-12-31T23:59:59"], dtype="datetime64[s]"),
         "p": [None, None, None],
     }
     payload = payload_from_columns(columns)
     assert payload.header["format"] == "columns"
     assert payload.size_bytes == sum(len(bytes(buffer)) for buffer in payload.buffers)
     events = [
-        {"i": 1, "u": 1, "f": 0.5, "b": True, "s": "JFK", "o": "x", "m": 1.0, "t": 1_000_000},
+        {"i": 1, "u": 1, "f": 0.5, "b": True, "s": "JFK", "o": "x", "m": 1.0},
         {"i": 2, "u": 2, "f": 1.5, "b": False, "s": "é", "l": 1},
-        {"i": 3, "u": 3, "f": 2.5, "b": True, "s": "", "o": "y", "l": 2, "m": 3.0, "t": -1_000_000},
+        {"i": 3, "u": 3, "f": 2.5, "b": True, "s": "", "o": "y", "l": 2, "m": 3.0},
     ]
     check_against_flatten(payload, events)
 
@@ -252,7 +251,6 @@ def test_bytes_in_the_other_order_are_the_same_numbers() -> None:
         {"a": np.zeros((2, 2))},
         {"a": np.array([1j])},
         {"a": np.array([b"x"])},
-        {"a": np.zeros(1, dtype="timedelta64[s]")},
     ],
 )
 def test_columns_that_are_refused(columns: dict[str, Any]) -> None:
@@ -308,7 +306,7 @@ def test_json_lines() -> None:
     "document",
     [
         b"", b"\xc1", b"\x81\x01\x02", b"\x91\x01", b"\x81\xa1a\xc4\x01x", b"\xa1\xff", b"\x81\xa1a",
-        b"\x81\xa1a\xd6\xff\x00\x00\x00\x00", b"\x81\xa1\xff\x01", b"\x91" * 3000 + b"\xc0",
+        b"\x81\xa1\xff\x01", b"\x91" * 3000 + b"\xc0",
         b"\x81\xa1a" * 500 + b"\xc0", b"\x81\xc0\x01", b"\x81\xcb\x7f\xf8\x00\x00\x00\x00\x00\x00\x01",
         b"\xdd\xff\xff\xff\xff", b"\x81\xa1a\xd4\x01x", b"\x81\x80\x01",
     ],
@@ -370,17 +368,15 @@ def test_instants_travel_to_attributes_that_are_timestamps() -> None:
         assert json.loads(event_as_json(payload.header, payload.buffers, 1)) == {
             "t": "1970-01-01T00:00:01.000005Z"
         }
-        assert set(decode_payload(payload.header, payload.buffers).refused) == {0, 1}
+        assert not decode_payload(payload.header, payload.buffers).refused
     refused = payload_from_dicts([{"t": moments[1], "n": object()}]).refused[0]
     assert refused.fields["attribute"] == "n"
 
 
-def test_a_timestamp_takes_no_moment_without_an_offset() -> None:
+def test_a_timestamp_needs_a_date() -> None:
     """They are texts on their way, which a declared timestamp refuses."""
     moment = datetime.datetime(2026, 1, 31, 12)
-    for value in (moment, moment.date(), moment.time(), datetime.timedelta(1)):
+    for value in (moment.time(), datetime.timedelta(1)):
         payload = payload_from_dicts([{"t": value}, {"s": value}])
         raw = decode_payload(payload.header, payload.buffers, SCHEMA)
-        assert "RFC 3339 text with an offset" in str(raw.refused[0]) and set(raw.refused) == {0}
-    kind = Moment(2026, 1, 31)
-    assert "with an offset" in str(payload_from_dicts([{"s": kind}]).refused[0])
+        assert "RFC 3339" in str(raw.refused[0]) and set(raw.refused) == {0}

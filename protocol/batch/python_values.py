@@ -1,0 +1,67 @@
+"""Converts Python objects to the values and events that msgspec can encode.
+
+msgspec itself handles dataclasses, `Decimal` (the nearest double), `UUID`, `Enum` and the `datetime` types.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from ipaddress import IPv4Address, IPv6Address
+from pathlib import PurePath
+from typing import Any
+
+import numpy as np
+
+from pubsub_cluster.language.values import python_scalar
+from pubsub_cluster.protocol.batch.from_pandas import is_missing, is_pandas
+
+
+def plain_value(value: Any) -> Any:
+    """Convert a value of a type that msgspec does not know, or raise `TypeError`."""
+    for plain in (str, float, int):
+        if isinstance(value, plain):
+            return plain(value)
+    is_scalar = isinstance(value, np.generic) and value.dtype.kind in "biufMm"
+    if is_scalar and not isinstance(scalar := python_scalar(value), np.generic):
+        return scalar
+    if isinstance(value, np.ndarray):
+        return list(value.flat) if value.dtype.kind in "Mm" else value.tolist()
+    if is_missing(value):
+        return None
+    if isinstance(value, datetime):  # pandas has subclasses of these two
+        return datetime.combine(value.date(), value.timetz())
+    if isinstance(value, timedelta):
+        return timedelta(value.days, value.seconds, value.microseconds)
+    if (fields := fields_of(value)) is not None:
+        return fields
+    if (
+        isinstance(value, IPv4Address | IPv6Address | PurePath)
+        or type(value).__module__ == "pydantic.networks"
+    ):
+        return str(value)
+    raise TypeError(f"a value of type {type(value).__name__} has no JSON form")
+
+
+def fields_of(record: Any) -> dict[str, Any] | None:
+    """Return the fields of a mapping, pydantic model, dataclass, named tuple or pandas row; else None."""
+    kind = type(record)
+    if isinstance(record, Mapping):
+        return dict(record)
+    if hasattr(kind, "model_dump"):
+        dumped = record.model_dump()
+        return dumped if isinstance(dumped, dict) else None
+    if dataclasses.is_dataclass(kind):
+        return {field.name: getattr(record, field.name) for field in dataclasses.fields(record)}
+    if is_pandas(record) and kind.__name__ == "Series" and all(type(name) is str for name in record.index):
+        return dict(record.dropna().items())
+    if not hasattr(kind, "_asdict"):
+        return None
+    fields = dict(record._asdict())
+    if not is_pandas(record):
+        return fields
+    fields.pop("Index", None)  # a row of `itertuples` means the same as in its frame
+    return {
+        name: value for name, value in fields.items() if not (isinstance(value, float) and value != value)
+    }
