@@ -402,6 +402,8 @@ class Coordinator:
             case Op.HELLO:
                 self.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(self.resources, self.registry.schema))
+            case Op.SAMPLE:
+                return Reply({"schema": self.registry.schema.to_json()}, [self.publishing.recent.encoded()])
             case Op.STATUS:
                 return Reply(self.status())
             case Op.STATS:

@@ -45,6 +45,7 @@ class Op(enum.StrEnum):
     UNLISTEN = "unlisten"
     ACKNOWLEDGE = "acknowledge"
     FORGET = "forget"
+    SAMPLE = "sample"
     STATUS = "status"
     STATS = "stats"
     TUNE = "tune"
@@ -97,6 +98,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.UNLISTEN: Fields(optional=frozenset({"owner", "durable", "unmatched"})),
     Op.ACKNOWLEDGE: Fields(frozenset({"number", "sequence"})),
     Op.FORGET: Fields(frozenset({"owner", "durable"})),
+    Op.SAMPLE: Fields(),
     Op.STATUS: Fields(),
     Op.STATS: Fields(frozenset({"kind"}), frozenset({"names", "top"})),
     Op.TUNE: Fields(frozenset({"action"}), frozenset({"name", "value", "path"})),
@@ -123,6 +125,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.UNLISTEN: frozenset(),
     Op.ACKNOWLEDGE: frozenset(),
     Op.FORGET: frozenset({"forgotten"}),
+    Op.SAMPLE: frozenset({"schema"}),
     Op.STATUS: frozenset(),
     Op.STATS: frozenset({"since", "items"}),
     Op.TUNE: frozenset(),

@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
+from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
 
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
@@ -54,6 +55,7 @@ class PublishHandler:
     def __post_init__(self) -> None:
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
+        self.recent = RecentEvents()
         self._accepted_s = -math.inf
 
     @property
@@ -145,6 +147,9 @@ class PublishHandler:
         if self.retained.active:
             good = [publication for publication, reply in answered if reply.error is None]
             self.retained.done(batch_no, (batch.version, batch.now_us), good)
+        for publication, reply in answered:
+            if reply.error is None and self.recent.is_due:
+                self.recent.add(publication.form.batch, publication.buffers)
         self.release_chunk(batch)
 
     def refused(self, batch_no: int, error: PubSubError) -> None:

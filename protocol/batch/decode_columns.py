@@ -70,7 +70,7 @@ def decode_columns(
         if names is not None and view.name not in names:
             continue
         if picked is not None:
-            view = _events_of(view, np.asarray(picked, np.int64))
+            view = pick_events(view, np.asarray(picked, np.int64))
         event, row = _rows(view, event_count)
         if event.size == 0:
             continue
@@ -91,7 +91,7 @@ def decode_columns(
     return raw if types is None or names is not None else checked_batch(raw, types)
 
 
-def _events_of(view: ColumnView, picked: IndexArray) -> ColumnView:
+def pick_events(view: ColumnView, picked: IndexArray) -> ColumnView:
     """Return a column with some of its events only, in new arrays."""
     valid = None if view.valid is None else view.valid[picked]
     row, list_offsets = picked, None

@@ -62,9 +62,9 @@ def _cut(payload: Payload, start: int, stop: int) -> Iterator[Buffer]:
 
 
 def _cut_column(column: Mapping[str, Any], rest: Iterator[Buffer], start: int, stop: int) -> Iterator[Buffer]:
-    if column["valid"]:
+    if column.get("valid"):
         yield memoryview(next(rest))[start:stop]
-    if column["many"]:
+    if column.get("many"):
         offsets = np.frombuffer(next(rest), np.int64)[start : stop + 1]
         yield _as_bytes(offsets - offsets[0])
         start, stop = int(offsets[0]), int(offsets[-1])

@@ -1,0 +1,93 @@
+"""A small sample of recent events, as they were published, for previews of subscriptions."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+import numpy as np
+from numpy.random import default_rng
+
+from pubsub_cluster.protocol.batch.decode_columns import pick_events
+from pubsub_cluster.protocol.batch.payload import Buffer, Payload, payload_from_documents
+from pubsub_cluster.protocol.batch.slicing import slice_payload
+from pubsub_cluster.protocol.batch.validation import split_columns
+
+SAMPLE_EVENTS = 1_000
+SAMPLE_BYTES_MAX = 2 << 20
+EVENTS_PER_BATCH = 250
+"""Taken from one batch once the sample is full, so that it spans several."""
+CPU_SHARE = 0.002
+"""Time spent on refreshing a full sample, averaged over `BURST_S`."""
+BURST_S = 5.0
+_PICKED_COLUMNS_MAX = 128  # picking costs several array operations per column
+
+
+class RecentEvents:
+    """Copies some events of each batch without decoding them. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._pieces: deque[tuple[int, bytes]] = deque()  # event count, encoded payload
+        self._event_count = self._size_bytes = 0
+        self._is_full = False
+        self._due_s = -math.inf
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the time budget allows a call of `add`."""
+        return time.monotonic() >= self._due_s
+
+    def add(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> None:
+        """Keep randomly chosen events of a checked payload, and drop the oldest."""
+        started_s, payload = time.thread_time(), Payload(dict(header), list(buffers), {})
+        total = header["event_count"]
+        fitting = total * (SAMPLE_BYTES_MAX // 2) // max(payload.size_bytes, 1)
+        count = min(total, fitting, max(EVENTS_PER_BATCH, SAMPLE_EVENTS - self._event_count))
+        if not count:
+            return
+        piece = msgspec.msgpack.encode((payload if count == total else _subset(payload, count))[:2])
+        if len(piece) <= SAMPLE_BYTES_MAX:
+            self._keep(count, piece)
+        if self._is_full or len(piece) > SAMPLE_BYTES_MAX:
+            pause_s = (time.thread_time() - started_s) / CPU_SHARE
+            self._due_s = max(self._due_s, time.monotonic() - BURST_S) + pause_s
+
+    def encoded(self) -> bytes:
+        """Return the sample for `decode_sample`, newest batch first."""
+        return msgspec.msgpack.encode([msgspec.Raw(piece) for _, piece in reversed(self._pieces)])
+
+    def _keep(self, count: int, piece: bytes) -> None:
+        self._pieces.append((count, piece))
+        self._event_count += count
+        self._size_bytes += len(piece)
+        while self._size_bytes > SAMPLE_BYTES_MAX or self._event_count - self._pieces[0][0] >= SAMPLE_EVENTS:
+            count, piece = self._pieces.popleft()
+            self._event_count -= count
+            self._size_bytes -= len(piece)
+            self._is_full = True
+
+
+def decode_sample(data: Buffer) -> list[Payload]:
+    """Return the payloads of `RecentEvents.encoded`."""
+    return [Payload(header, buffers, {}) for header, buffers in msgspec.msgpack.decode(data)]
+
+
+def _subset(payload: Payload, count: int) -> Payload:
+    header, buffers, _ = payload
+    # Random, because a fixed stride would see only one phase of periodic events.
+    picked = np.sort(default_rng(0).choice(header["event_count"], count, replace=False))
+    if header["format"] != "columns":
+        offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
+        bounds = zip(offsets[picked].tolist(), offsets[picked + 1].tolist(), strict=True)
+        return payload_from_documents(header["format"], [bytes(data[start:stop]) for start, stop in bounds])
+    if len(header["columns"]) > _PICKED_COLUMNS_MAX:
+        return slice_payload(payload, 0, count)
+    views = [pick_events(view, picked) for view in split_columns(header, buffers)]
+    arrays = [
+        one for view in views for one in (view.valid, view.list_offsets, view.text_offsets, view.values)
+    ]
+    return Payload({**header, "event_count": count}, [one.tobytes() for one in arrays if one is not None], {})
