@@ -27,7 +27,7 @@ from pubsub_cluster.benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.expression import And, Expression, Not, Operator, Or
 from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.readers.log_files import BadLine, parse_line, read_blocks
+from pubsub_cluster.readers import BadLine, Reader, parse_line
 from pubsub_cluster.sigma_rules.detection.detector import Detector
 from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
 from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook, read_book
@@ -65,7 +65,7 @@ def timed_pass(book: RuleBook, archives: Sequence[str]) -> Pass:
     detector = Detector(book.expressions, EngineMatcher(Engine(), book), bad.append, book.form({}))
     loaded = time.perf_counter()
     matches = {}
-    for block in read_blocks(archives, bad.append):
+    for block in Reader(archives, on_bad=bad.append).blocks():
         for found in detector.matches_of(block):
             matches[block.file, found.line] = {book.rules[at].id for at in found.rules}
     done = time.perf_counter()
@@ -76,7 +76,7 @@ def timed_pass(book: RuleBook, archives: Sequence[str]) -> Pass:
 def floor_s(archives: Sequence[str]) -> float:
     """Time reading and decoding alone."""
     begin = time.perf_counter()
-    for block in read_blocks(archives, lambda bad: None):
+    for block in Reader(archives, on_bad=lambda bad: None).blocks():
         for line in block.lines:
             parse_line(line)
     return time.perf_counter() - begin

@@ -27,7 +27,7 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.readers.log_files import read_blocks
+from pubsub_cluster.readers import Reader
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
@@ -67,7 +67,7 @@ def texts_of(book: RuleBook, folder: Path) -> dict[str, list[str]]:
     """Return distinct texts of the attributes, in the order of the events."""
     form = book.form({})
     found: dict[str, dict[str, None]] = {attribute: {} for attribute in ATTRIBUTES}
-    for block in read_blocks(sorted(map(str, folder.glob("*.zip"))), lambda bad: None):
+    for block in Reader(sorted(map(str, folder.glob("*.zip"))), on_bad=lambda bad: None).blocks():
         for line in block.lines[::EVENT_STEP]:
             event = form.flat(line)
             values = form.seen(event) if event is not None else {}

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.readers.encodings import decode_text
 
 if TYPE_CHECKING:
     from pubsub_cluster.coordinator.config import ClusterConfig
@@ -37,7 +38,7 @@ def read_settings(path: Path) -> dict[str, Any]:
     from pubsub_cluster.language.limits import Limits
 
     try:
-        settings = tomllib.loads(path.read_text(encoding="utf-8"))
+        settings = tomllib.loads(decode_text(path.read_bytes()))
     except (OSError, UnicodeDecodeError) as error:
         raise StartError(f"the configuration file cannot be read: {error}", seen=str(path)) from error
     except tomllib.TOMLDecodeError as error:
@@ -125,7 +126,7 @@ def read_schema(path: str | Path) -> Schema:
     """
     path = Path(path)
     try:
-        body = json.loads(path.read_text(encoding="utf-8"))
+        body = json.loads(decode_text(path.read_bytes()))
     except (OSError, ValueError) as error:
         raise StartError(
             f"the schema file cannot be read: {error}",

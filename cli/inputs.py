@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -13,7 +15,11 @@ from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.errors import CallerError
 
 if TYPE_CHECKING:
-    from pubsub_cluster.readers import BadLine, Note
+    from pubsub_cluster.language.schema import Schema
+    from pubsub_cluster.readers import BadLine, Note, ReadOptions
+
+LOG_WRAPPERS = ("Records", "records")
+"""The lists in which CloudTrail and Azure deliver events."""
 
 _Command = Callable[..., Any]
 _FILE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
@@ -68,6 +74,29 @@ def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any
     for name, (flag, settings) in reversed(options.items()):
         click.option(flag, name, **settings)(run)
     return run
+
+
+schema_option = click.option(
+    "--schema",
+    "schema_file",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="JSON file with the attributes' types, as for `start`.",
+)
+
+
+def schema_in(schema_file: Path | None) -> Schema:
+    """Return the schema that ``--schema`` names, or the empty one."""
+    from pubsub_cluster.cli.config_file import read_schema
+    from pubsub_cluster.language.schema import EMPTY_SCHEMA
+
+    return EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
+
+
+def options_for(options: ReadOptions, is_sigma: bool, schema: Schema | None = None) -> ReadOptions:
+    """Adapt the options to the rules: Sigma compares text, and knows which logs come in wrappers."""
+    if is_sigma:
+        return replace(options, text_columns=("*",), wrappers=LOG_WRAPPERS)
+    return replace(options, schema=schema)
 
 
 def print_note(found: Note) -> None:

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pubsub_cluster.cli.common import error_text, note
+from pubsub_cluster.cli.common import note
+from pubsub_cluster.cli.inputs import options_for, print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.language.errors import PubSubError
@@ -60,7 +61,7 @@ def sample_events(sources: Sequence[str], logsources_file: Path | None) -> Event
     """Return a seeded reservoir sample of normalised log events, skipping invalid lines."""
     from pubsub_cluster.protocol.batch import payload_from_dicts
     from pubsub_cluster.protocol.batch.decode import decode_payload
-    from pubsub_cluster.readers.log_files import BadLine, parse_line
+    from pubsub_cluster.readers import parse_line
     from pubsub_cluster.sigma_rules.events import Normaliser
     from pubsub_cluster.sigma_rules.logsources import default_logsources
     from pubsub_cluster.tuner.statistics.selectivity import BATCHES_HELD_MAX, EventSample
@@ -71,13 +72,8 @@ def sample_events(sources: Sequence[str], logsources_file: Path | None) -> Event
     normaliser = Normaliser(table.aliases)
     bad_count = 0
 
-    def on_bad(bad: BadLine) -> None:
-        note(
-            error_text(bad.error, title=f"Error: {bad.file}:{bad.line}" if bad.line else f"Error: {bad.file}")
-        )
-
     events: list[dict[str, Any]] = []
-    for line in _picked_lines(sources, on_bad):
+    for line in _picked_lines(sources):
         try:
             events.append(normaliser.normalise(parse_line(line) or {}))
         except PubSubError:
@@ -91,14 +87,15 @@ def sample_events(sources: Sequence[str], logsources_file: Path | None) -> Event
     return sample
 
 
-def _picked_lines(sources: Sequence[str], on_bad: Any) -> list[bytes]:
-    from pubsub_cluster.readers.log_files import read_blocks, stored_size_bytes
+def _picked_lines(sources: Sequence[str]) -> list[bytes]:
+    from pubsub_cluster.readers import Reader, ReadOptions
 
     chance = random.Random(SEED)
     picked: list[bytes] = []
     seen = 0
-    with Progress("Sampling", stored_size_bytes(sources), "B") as bar:
-        for block in read_blocks(sources, on_bad):
+    reader = Reader(sources, options_for(ReadOptions(), is_sigma=True), on_bad=print_bad, on_note=print_note)
+    with Progress("Sampling", reader.size_bytes(), "B") as bar:
+        for block in reader.blocks():
             for line in block.lines:
                 if not line.strip():
                     continue
@@ -107,5 +104,5 @@ def _picked_lines(sources: Sequence[str], on_bad: Any) -> list[bytes]:
                     picked.append(line)
                 elif (place := int(chance.random() * seen)) < SAMPLE_EVENTS:
                     picked[place] = line
-            bar.advance(round(block.stored_bytes))
+            bar.advance(block.stored_bytes)
     return picked

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
+from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
 from pubsub_cluster.cli.output.render import counted, fields, printable
 from pubsub_cluster.cli.rules.match import read_rules, renames, rules_options
 
@@ -18,6 +20,8 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client
     from pubsub_cluster.language.reference.explain import Explained
     from pubsub_cluster.language.reference.naive import Values
+    from pubsub_cluster.language.schema import Schema
+    from pubsub_cluster.readers import ReadOptions
     from pubsub_cluster.sigma_rules.detection.detector import EventForm
 
 MISSED_SHOWN_MAX = 4
@@ -28,8 +32,8 @@ NEAREST_MAX = 1_000
 @click.argument("rule", required=False)
 @click.option("--event", "event_file", required=True, metavar="FILE",
               help="File with the event, as for `match`; - is standard input.")  # fmt: skip
-@click.option("--line", type=click.IntRange(1), help="Line of the event [default: the first event].")
-@click.option("--member", help="File to read within an archive.")
+@click.option("--line", type=click.IntRange(1), help="Line or record number [default: the first event].")
+@click.option("--member", help="File within a folder or archive: its name, or the end of its path.")
 @click.option("--rules", "rule_paths", multiple=True, metavar="PATH",
               type=click.Path(path_type=Path, exists=True),
               help="Look RULE up in these files, as for `match`, instead of a cluster.")  # fmt: skip
@@ -38,6 +42,8 @@ NEAREST_MAX = 1_000
 @click.option("--full", is_flag=True, help="Show all branches of long lists.")
 @click.option("--sigma", "is_sigma", is_flag=True,
               help="Normalise the event, a log line, for a cluster's Sigma rules.")  # fmt: skip
+@schema_option
+@event_options
 @rules_options
 @cluster_options
 @json_option
@@ -51,6 +57,8 @@ def explain(
     nearest_count: int | None,
     full: bool,
     is_sigma: bool,
+    schema_file: Path | None,
+    read_options: ReadOptions,
     maps: tuple[str, ...],
     map_file: Path | None,
     logsources_file: Path | None,
@@ -83,11 +91,17 @@ def explain(
     renamed = renames(maps, map_file)
     is_expression = rule is not None and not rule_paths and not _names_cluster() and _is_expression(rule)
     needs_source = nearest_count is not None or not is_expression
-    with _source(rule_paths, logsources_file, connect, is_sigma, needs_source) as source:
-        values, number = read_event(_form(source, renamed, logsources_file), event_file, line, member)
+    if schema_file is not None and needs_source and not rule_paths:
+        raise click.UsageError("--schema is for an expression or --rules; a cluster has its own")
+    with _source(rule_paths, logsources_file, schema_file, connect, is_sigma, needs_source) as source:
+        form = _form(source, renamed, logsources_file, schema_file)
+        options = options_for(replace(read_options, member=member), form.is_sigma, form.schema)
+        values, number = read_event(form, event_file, line, options)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
-            result |= _explain_one(rule, None if is_expression else source, values, full, as_json)
+            result |= _explain_one(
+                rule, None if is_expression else source, form.schema, values, full, as_json
+            )
         if nearest_count is not None and source is not None:
             result["nearest"] = _nearest(source, values, nearest_count, as_json)
     if as_json:
@@ -116,6 +130,7 @@ def _is_expression(text: str) -> bool:
 def _source(
     rule_paths: tuple[Path, ...],
     logsources_file: Path | None,
+    schema_file: Path | None,
     connect: Callable[[], Client],
     is_sigma: bool,
     is_needed: bool,
@@ -125,7 +140,7 @@ def _source(
     from pubsub_cluster.language.errors import ClusterError
 
     if rule_paths:
-        yield RuleSource(*read_rules(rule_paths, logsources_file))
+        yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file))
     elif is_needed:
         try:
             client = connect()
@@ -138,13 +153,17 @@ def _source(
         yield None
 
 
-def _form(source: Source | None, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
+def _form(
+    source: Source | None, renamed: dict[str, str], logsources_file: Path | None, schema_file: Path | None
+) -> EventForm:
     from pubsub_cluster.sigma_rules.detection.detector import EventForm
 
-    return EventForm(None, renamed) if source is None else source.form(renamed, logsources_file)
+    if source is None:
+        return EventForm(None, renamed, schema=schema_in(schema_file))
+    return source.form(renamed, logsources_file)
 
 
-def read_event(form: EventForm, source: str, line: int | None, member: str | None) -> tuple[Values, int]:
+def read_event(form: EventForm, source: str, line: int | None, options: ReadOptions) -> tuple[Values, int]:
     """Return the canonical values of one event of a file, and the number of its line.
 
     Raises
@@ -153,46 +172,57 @@ def read_event(form: EventForm, source: str, line: int | None, member: str | Non
         There is no such line, or it is no event.
     """
     from pubsub_cluster.language.errors import EventError
-    from pubsub_cluster.readers.log_files import BadLine, read_blocks
+    from pubsub_cluster.readers import BadLine, Reader
+
+    errors: list[BadLine] = []
 
     def on_bad(bad: BadLine) -> None:
-        if not bad.line:
-            bad.error.seen, bad.error.remedy = source, "Give another file."
-        raise bad.error
+        if not errors and (line is None or bad.line in (0, line)):
+            errors.append(bad)
 
+    found: dict[str, tuple[int, bytes]] = {}
     last = 0
-    for block in read_blocks([source], on_bad):
-        if member is not None and block.file != member:
-            continue
-        for number, text in enumerate(block.lines, start=block.first_line):
-            if line in (None, number):
-                event = form.flat(text)
-                if event is not None:
-                    return form.values(event), number
-                if line is not None:
-                    raise EventError("this line is blank", seen=number)
-        last = block.first_line + len(block.lines) - 1
+    for block in Reader(source, options, on_bad=on_bad, on_note=print_note).blocks():
+        last = block.numbers[-1]
+        if line is not None and line in block.numbers:
+            found.setdefault(block.path, (line, block.lines[block.numbers.index(line)]))
+        elif line is None and (first := next(block.numbered(), None)):
+            found.setdefault(block.path, first)
+        if len(found) > 1:
+            raise EventError(
+                "--member names several files", seen=list(found), remedy="Give more of the path."
+            )
+        if found and options.member is None:
+            break
+    number, text = next(iter(found.values()), (0, b""))
+    if errors and (not found or 0 < errors[0].line < number):
+        errors[0].error.seen = errors[0].error.seen or errors[0].place
+        raise errors[0].error
+    if found:
+        event = form.flat(text)
+        if event is None:
+            raise EventError("this line is blank", seen=number)
+        return form.values(event), number
     raise EventError(
         "the file has no such event",
-        seen={"line": line, "member": member},
+        seen={"line": line, "member": options.member},
         limit=f"lines 1 to {last}" if last else None,
         remedy="Lines are numbered from 1; --member names a file within an archive.",
     )
 
 
 def _explain_one(
-    rule: str, source: Source | None, values: Values, full: bool, as_json: bool
+    rule: str, source: Source | None, schema: Schema, values: Values, full: bool, as_json: bool
 ) -> dict[str, Any]:
     from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.reference.explain import CHILDREN_SHOWN_MAX, explain, tree_lines
-    from pubsub_cluster.language.schema import EMPTY_SCHEMA
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
     subject = None
     if source is None:
-        expression, schema = expression_from_any(parse_expression(rule)), EMPTY_SCHEMA
+        expression = expression_from_any(parse_expression(rule))
     else:
-        (subject, expression), schema = source.find(rule), source.schema
+        subject, expression = source.find(rule)
     explained = explain(expression, values, schema)
     if as_json:
         about = {} if subject is None else _about(subject)

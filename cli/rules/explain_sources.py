@@ -97,9 +97,8 @@ class RuleSource:
     """
 
     def __init__(self, book: RuleBook, table: Any) -> None:
-        from pubsub_cluster.language.schema import EMPTY_SCHEMA
 
-        self.schema = EMPTY_SCHEMA
+        self.schema = book.schema
         self._book, self._table = book, table
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:

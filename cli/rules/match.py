@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 
 if TYPE_CHECKING:
-    from pubsub_cluster.readers.log_files import BadLine
+    from pubsub_cluster.readers import BadLine, ReadOptions
     from pubsub_cluster.sigma_rules.detection.detector import Detector
     from pubsub_cluster.sigma_rules.detection.report import RuleTotal, Totals
     from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
@@ -49,10 +50,12 @@ def renames(maps: tuple[str, ...], map_file: Path | None) -> dict[str, str]:
     """Return the mapping of old to new field names; ``--map`` overrides the file."""
     import tomllib
 
+    from pubsub_cluster.readers.encodings import decode_text
+
     found: dict[str, str] = {}
     if map_file is not None:
         try:
-            body = tomllib.loads(map_file.read_text(encoding="utf-8"))
+            body = tomllib.loads(decode_text(map_file.read_bytes()))
         except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
             raise click.BadParameter(f"{map_file} is not TOML: {error}") from None
         wrong = [name for name, new in body.items() if not isinstance(new, str) or not new]
@@ -67,17 +70,21 @@ def renames(maps: tuple[str, ...], map_file: Path | None) -> dict[str, str]:
     return found
 
 
-def read_rules(paths: tuple[Path, ...], logsources_file: Path | None) -> tuple[RuleBook, Any]:
+def read_rules(
+    paths: tuple[Path, ...], logsources_file: Path | None, schema_file: Path | None = None
+) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
     from pubsub_cluster.language.errors import StartError
-    from pubsub_cluster.sigma_rules.detection.rules import read_book
+    from pubsub_cluster.sigma_rules.detection.rules import is_sigma, read_book
     from pubsub_cluster.sigma_rules.logsources import default_logsources
 
+    if schema_file is not None and any(map(is_sigma, paths)):
+        raise click.UsageError("--schema is for subscriptions; Sigma rules compare all values as text")
     table = default_logsources()
     if logsources_file is not None:
         table = table.extended(logsources_file)
     try:
-        return read_book(paths, table), table
+        return read_book(paths, table, schema=schema_in(schema_file), on_note=print_note), table
     except ImportError as error:
         raise StartError(
             f"Sigma rules cannot be read: {error}",
@@ -92,6 +99,8 @@ def read_rules(paths: tuple[Path, ...], logsources_file: Path | None) -> tuple[R
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
 @click.option("--min-level", type=click.Choice(LEVELS), help="Leave out rules below this level.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per detection as CSV.")
+@schema_option
+@event_options
 @rules_options
 @json_option
 @click.pass_context
@@ -101,6 +110,8 @@ def match(
     events: tuple[str, ...],
     min_level: str | None,
     as_csv: bool,
+    schema_file: Path | None,
+    read_options: ReadOptions,
     maps: tuple[str, ...],
     map_file: Path | None,
     logsources_file: Path | None,
@@ -108,7 +119,7 @@ def match(
 ) -> None:
     """Match log files against rules.
 
-    Needs no running cluster. EVENTS are files with one JSON object per line (plain, gzip or zip), folders
+    Needs no running cluster. EVENTS are JSON, CSV, Parquet or Arrow files, archives or folders
     of them, or - for standard input. Prints a table of the matching rules, most severe first. With --json
     or --csv, prints each detection (rule, file and line) as it is found.
 
@@ -125,7 +136,7 @@ def match(
     if as_csv and as_json:
         raise click.UsageError("--csv and --json are mutually exclusive: choose one")
     renamed = renames(maps, map_file)
-    book, table = read_rules(rule_paths, logsources_file)
+    book, table = read_rules(rule_paths, logsources_file, schema_file)
     if min_level is not None:
         book = book.at_least(min_level)
     every, book = book, book.valid_at(time.time_ns() // 1_000)
@@ -140,7 +151,7 @@ def match(
     run = _Run(book, _detection_printer(as_json, as_csv))
     detector = run.detector(renamed, table)
     begin = time.perf_counter()
-    run.read(detector, events)
+    run.read(detector, events, options_for(read_options, book.is_sigma, book.schema))
     seconds = time.perf_counter() - begin
     if not as_json and not as_csv:
         _print_table(run.totals.sorted())
@@ -166,7 +177,7 @@ class _Run:
         from pubsub_cluster.sigma_rules.detection.report import Totals
         from pubsub_cluster.system.memory import release_code_pages, release_memory
 
-        engine = Engine(sampling=False)
+        engine = Engine(schema=self.book.schema, sampling=False)
         release_code_pages(COMPILER)
         matcher = EngineMatcher(engine, self.book)
         # The loaded rules live until exit, so exclude them from garbage collection.
@@ -177,19 +188,20 @@ class _Run:
         self.totals = Totals(self.book.rules)
         return Detector(self.book.expressions, matcher, self.on_bad, self.book.form(renamed, table))
 
-    def read(self, detector: Detector, events: tuple[str, ...]) -> None:
+    def read(self, detector: Detector, events: tuple[str, ...], options: ReadOptions) -> None:
         """Match all lines of all files."""
-        from pubsub_cluster.readers.log_files import read_blocks, stored_size_bytes
+        from pubsub_cluster.readers import Reader
 
         rules, on_found, totals = self.book.rules, self._on_found, self.totals
-        with Progress("Matching", stored_size_bytes(events), "B") as bar:
-            for block in read_blocks(events, self.on_bad):
+        reader = Reader(events, options, on_bad=self.on_bad, on_note=print_note)
+        with Progress("Matching", reader.size_bytes(), "B") as bar:
+            for block in reader.blocks(tables=detector.takes_tables):
                 for line, positions in detector.matches_of(block):
                     for position in positions:
                         totals.add(position, block.file, line)
                         if on_found is not None:
                             on_found(rules[position], block.file, line)
-                bar.advance(round(block.stored_bytes), f"{detector.tally.event_count:,} events")
+                bar.advance(block.stored_bytes, f"{detector.tally.event_count:,} events")
 
     def on_bad(self, bad: BadLine) -> None:
         """Count an unreadable line or file, and report the first `BAD_LINES_SHOWN_MAX`."""

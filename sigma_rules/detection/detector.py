@@ -19,7 +19,7 @@ from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.naive import Values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.readers.log_files import BadLine, Block, OnBad, parse_line
+from pubsub_cluster.readers.blocks import BadLine, Block, OnBad, parse_line
 from pubsub_cluster.sigma_rules.detection.projection import (
     Projection,
     SourceClass,
@@ -53,8 +53,8 @@ class Answer(NamedTuple):
     refused: Mapping[int, PubSubError]
 
 
-Matcher = Callable[[list[Event]], Answer]
-"""Matches a batch of events; positions are those of the rules that it was made with."""
+Matcher = Callable[[Any], Answer]
+"""Matches a list of events or an Arrow table; positions are those of the rules that it was made with."""
 
 
 class LineMatch(NamedTuple):
@@ -117,9 +117,16 @@ class EventForm:
     ) -> None:
         self._normaliser = normaliser
         self.renamed = dict(renamed or {})
+        self.schema = schema
+        self.is_sigma = normaliser is not None
         self._reader = EventReader(schema, limits)
         self._flattener = EventReader(limits=limits)
         self._plain = Normaliser(aliases=())
+
+    @property
+    def takes_tables(self) -> bool:
+        """Whether events are matched as they are, so that columns need not become rows."""
+        return self._normaliser is None and not self.renamed
 
     def sources(self) -> dict[str, tuple[str, ...]]:
         """Return the attributes that an aliased one depends on, by the name of the latter."""
@@ -218,6 +225,7 @@ class Detector:
         limits: Limits = DEFAULT_LIMITS,
     ) -> None:
         self.tally = LineCounts()
+        self.takes_tables = form.takes_tables
         self._projection = Projection(expressions, form.values, form.sources())
         self._roots = self._projection.roots.union(form.renamed, *map(roots_of, form.renamed))
         self._projector = LineProjector(
@@ -233,6 +241,38 @@ class Detector:
 
     def matches_of(self, block: Block) -> Iterator[LineMatch]:
         """Return the lines of a block that some rule holds on, in order; every line is looked at."""
+        # A schema validates whole events, so their projections are not enough.
+        if block.table is not None or self._form.schema is not EMPTY_SCHEMA:
+            return self._whole_matches(block)
+        return self._projected_matches(block)
+
+    def _whole_matches(self, block: Block) -> Iterator[LineMatch]:
+        numbers, events = self._decoded(block) if block.table is None else (block.numbers, block.table)
+        if not numbers:
+            return
+        answer = self._answer(events)
+        self.tally.event_count += len(numbers) - len(answer.refused)
+        for i, error in answer.refused.items():
+            self._refuse(block, numbers[i], error)
+        for number, rules in zip(numbers, answer.matches, strict=True):
+            if rules:
+                yield LineMatch(number, tuple(sorted(rules)))
+
+    def _decoded(self, block: Block) -> tuple[Sequence[int], list[Event]]:
+        events = {}
+        for number, line in zip(block.numbers, block.lines, strict=True):
+            try:
+                event = self._form.flat(line)
+            except EventError as error:
+                self._refuse(block, number, error)
+                continue
+            if event is None:
+                self.tally.blank_count += 1
+            else:
+                events[number] = self._form.seen(event)
+        return list(events), list(events.values())
+
+    def _projected_matches(self, block: Block) -> Iterator[LineMatch]:
         lines = block.lines
         sources, bounds, text = self._projector.project(lines)
         keys: list[bytes | PubSubError | None] = [None] * len(lines)
@@ -266,16 +306,16 @@ class Detector:
                     continue
             self.tally.event_count += 1
         refused = self._ask(fresh, found)
-        for number, key in enumerate(keys, start=block.first_line):
+        for number, key in zip(block.numbers, keys, strict=True):
             if key is None:
                 continue
             if isinstance(key, PubSubError):
-                self._refuse(block.file, number, key)
+                self._refuse(block, number, key)
             elif rules := found.get(key):
                 yield LineMatch(number, rules)
             elif key in refused:
                 self.tally.event_count -= 1
-                self._refuse(block.file, number, refused[key])
+                self._refuse(block, number, refused[key])
 
     def _source_of(self, line: bytes) -> SourceClass:
         """Return the class of a line that is an event."""
@@ -359,7 +399,7 @@ class Detector:
                 self._remember(key, found[key])
         return refused
 
-    def _answer(self, events: list[Event]) -> Answer:
+    def _answer(self, events: Any) -> Answer:
         """Match a batch, splitting it if it exceeds a limit."""
         try:
             return self._match(events)
@@ -377,9 +417,9 @@ class Detector:
             self._lists.clear()
         self._newer[key] = rules
 
-    def _refuse(self, file: str, line: int, error: PubSubError) -> None:
+    def _refuse(self, block: Block, line: int, error: PubSubError) -> None:
         self.tally.bad_count += 1
-        self._on_bad(BadLine(file, line, error))
+        self._on_bad(BadLine(block.file, line, error, block.path))
 
 
 def _is_deep(value: Any) -> bool:

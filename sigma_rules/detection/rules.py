@@ -5,7 +5,8 @@ A `RuleBook` holds only one kind, because Sigma rules need normalised events and
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import zipfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -13,10 +14,13 @@ from typing import Any, NamedTuple
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import window_given
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.protocol.subscription_lines import read_item
+from pubsub_cluster.readers import BadLine, SubscriptionReader
+from pubsub_cluster.readers.blocks import OnNote
+from pubsub_cluster.readers.containers import UNREADABLE
 from pubsub_cluster.sigma_rules.detection.detector import EventForm
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.logsources import default_logsources
@@ -24,7 +28,7 @@ from pubsub_cluster.sigma_rules.logsources import default_logsources
 LEVELS = ("critical", "high", "medium", "low", "informational")
 """The most urgent first."""
 UNBOUNDED = (None, None)
-SIGMA_SUFFIXES = (".yml", ".yaml", ".zip")
+SIGMA_SUFFIXES = (".yml", ".yaml")
 
 
 class BookRule(NamedTuple):
@@ -88,6 +92,7 @@ class RuleBook:
     refused: list[Refusal]
     not_applicable: list[Refusal]
     is_sigma: bool
+    schema: Schema = EMPTY_SCHEMA
 
     def form(self, renamed: dict[str, str], logsources: Any = None) -> EventForm:
         """Return the form of events that the rules are written for.
@@ -99,7 +104,7 @@ class RuleBook:
             The table whose aliases hold; the package's own by default.
         """
         if not self.is_sigma:
-            return EventForm(None, renamed)
+            return EventForm(None, renamed, schema=self.schema)
         from pubsub_cluster.sigma_rules.detection.projection import attributes_of
 
         read = {name for each in self.expressions for name in attributes_of(each) if name is not None}
@@ -128,6 +133,7 @@ class RuleBook:
             self.refused,
             self.not_applicable,
             self.is_sigma,
+            self.schema,
         )
 
 
@@ -143,21 +149,32 @@ def level_rank(level: str) -> int:
 
 
 def is_sigma(path: Path) -> bool:
-    """Return whether a path looks like Sigma rules: a folder, a zip archive or a YAML file."""
-    return path.is_dir() or path.suffix.lower() in SIGMA_SUFFIXES
+    """Return whether a path is a YAML file, or a folder or zip archive with one or with nothing."""
+    names = [path.name]
+    if path.is_dir():
+        names = [each.name for each in path.rglob("*") if each.is_file()]
+    elif path.suffix.lower() == ".zip":
+        try:
+            with zipfile.ZipFile(path) as archive:
+                names = archive.namelist()
+        except UNREADABLE:
+            return True
+    return not names or any(name.lower().endswith(SIGMA_SUFFIXES) for name in names)
 
 
 def read_book(
     paths: Sequence[Path],
     logsources: Any = None,
     limits: Limits = DEFAULT_LIMITS,
+    schema: Schema = EMPTY_SCHEMA,
+    on_note: OnNote | None = None,
 ) -> RuleBook:
     """Read the rules of some files.
 
     Parameters
     ----------
     paths : sequence of Path
-        All of Sigma, or all with one subscription per line.
+        All of Sigma, or all subscription files.
     logsources : LogSources, optional
         Of Sigma rules.
     limits : Limits
@@ -179,11 +196,7 @@ def read_book(
         )
     if kinds == {True}:
         return _sigma_book(paths, logsources, limits)
-    book = RuleBook([], [], [], [], False)
-    for path in paths:
-        with path.open("rb") as file:
-            _add_lines(book, path.name, file, limits)
-    return book
+    return _subscription_book(paths, limits, schema, on_note)
 
 
 def _sigma_book(paths: Sequence[Path], logsources: Any, limits: Limits) -> RuleBook:
@@ -200,23 +213,23 @@ def _sigma_book(paths: Sequence[Path], logsources: Any, limits: Limits) -> RuleB
     )
 
 
-def _add_lines(
-    book: RuleBook,
-    name: str,
-    lines: Iterable[bytes],
-    limits: Limits,
-) -> None:
-    known = {rule.id for rule in book.rules}
-    for number, line in enumerate(lines, start=1):
-        where = f"{name}:{number}"
-        item: dict[str, Any] | None = None
+def _subscription_book(
+    paths: Sequence[Path], limits: Limits, schema: Schema, on_note: OnNote | None
+) -> RuleBook:
+    book = RuleBook([], [], [], [], False, schema)
+
+    def on_bad(bad: BadLine) -> None:
+        book.refused.append(Refusal(bad._replace(path="").place, "", str(bad.error)))
+
+    known: set[str] = set()
+    for block, number, item in SubscriptionReader(paths, on_bad=on_bad, on_note=on_note).items():
+        where = f"{block.file}:{number}"
+        if where in known:  # files of the same name in two folders
+            where = f"{block.path}:{number}"
         try:
-            item = read_item(line, None)
-            if item is None:
-                continue
             expression = item["expr"]
             if isinstance(expression, str):
-                tree = parse_text(expression, None, limits)
+                tree = parse_text(expression, schema, limits)
             else:
                 tree = expression_from_any(expression, limits)
             rule_id = str(item.get("id") or where)
@@ -224,8 +237,9 @@ def _add_lines(
             if rule_id in known:
                 raise ExpressionError("a rule with this id already exists", seen=rule_id)
         except PubSubError as error:
-            book.refused.append(Refusal(where, str((item or {}).get("id", "")), str(error)))
+            book.refused.append(Refusal(where, str(item.get("id", "")), str(error)))
             continue
         known.add(rule_id)
         book.rules.append(BookRule(rule_id, rule_id, "", (), where, window))
         book.expressions.append(tree)
+    return book

@@ -13,7 +13,7 @@ import pytest
 from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, NumberedEvent, answers_of, from_text, to_text
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.reference.naive import holds
-from pubsub_cluster.readers.log_files import BadLine, read_blocks
+from pubsub_cluster.readers import BadLine, Reader
 from pubsub_cluster.sigma_rules.detection.detector import Detector
 from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
@@ -38,7 +38,7 @@ def detected(rules: RuleBook, archives: list[Path]) -> set[Triple]:
     bad: list[BadLine] = []
     detector = Detector(rules.expressions, EngineMatcher(Engine(), rules), bad.append, rules.form({}))
     found: set[Triple] = set()
-    for block in read_blocks(map(str, archives), bad.append):
+    for block in Reader(map(str, archives), on_bad=bad.append).blocks():
         for line, positions in detector.matches_of(block):
             found |= {(rules.rules[position].id, block.file, line) for position in positions}
     assert not bad

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import gzip
-import io
 import json
-import sys
-import zipfile
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,91 +19,11 @@ from pubsub_cluster.language.strings.line_literals import compile_line_filter
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.readers import log_files as files
-from pubsub_cluster.readers.log_files import BadLine, Block, expand, parse_line, read_blocks
+from pubsub_cluster.readers import BadLine, Block, parse_line
 from pubsub_cluster.sigma_rules.detection.detector import Answer, Detector, Event, EventForm
 from pubsub_cluster.sigma_rules.detection.projection import Projection
 from pubsub_cluster.sigma_rules.events import Normaliser, normalise
 from tests.support.vectors import load_vectors
-
-LINES = b'{"a": 1}\r\n\r\n{"a": 2}\n\n{"a": 3}'
-NUMBERED = [("{name}", 1, {"a": 1}), ("{name}", 3, {"a": 2}), ("{name}", 5, {"a": 3})]
-
-
-def read(*sources: Path | str) -> tuple[list[tuple[str, int, Any]], list[BadLine]]:
-    """Every event of some sources with its place, and what could not be read."""
-    bad: list[BadLine] = []
-    found = []
-    for block in read_blocks([str(source) for source in sources], bad.append):
-        for number, line in enumerate(block.lines, start=block.first_line):
-            event = parse_line(line)
-            if event is not None:
-                found.append((block.file, number, event))
-    return found, bad
-
-
-def expected(name: str) -> list[tuple[str, int, Any]]:
-    return [(name, number, event) for _, number, event in NUMBERED]
-
-
-@pytest.fixture(params=[1 << 20, 7, 3])
-def block_size(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(files, "BLOCK_SIZE_BYTES", request.param)
-
-
-@pytest.mark.usefixtures("block_size")
-def test_lines_are_numbered_as_in_an_editor_whatever_they_are_packed_in(tmp_path: Path) -> None:
-    plain, packed, archive = tmp_path / "e.json", tmp_path / "e.json.gz", tmp_path / "e.bin"
-    plain.write_bytes(b"\xef\xbb\xbf" + LINES)
-    packed.write_bytes(gzip.compress(LINES) + gzip.compress(b'\n{"a": 4}\n'))
-    with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED) as made:
-        made.writestr("folder/one.json", LINES)
-        made.writestr("__MACOSX/folder/._one.json", b"\0\1")
-        made.writestr("two.json", LINES + b"\n")
-    assert read(plain) == (expected("e.json"), [])
-    assert read(packed) == ([*expected("e.json"), ("e.json", 6, {"a": 4})], [])
-    assert read(archive) == ([*expected("one.json"), *expected("two.json")], [])
-
-
-def test_standard_input_is_read_as_it_comes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(LINES)))
-    assert read("-") == (expected("<stdin>"), [])
-
-
-def test_a_folder_stands_for_its_logs(tmp_path: Path) -> None:
-    for name in ("b.json", "a.ndjson", "notes.txt"):
-        (tmp_path / name).write_bytes(b"{}\n")
-    assert expand([str(tmp_path), "-"]) == [str(tmp_path / "a.ndjson"), str(tmp_path / "b.json"), "-"]
-
-
-def test_what_cannot_be_read_does_not_keep_the_rest(tmp_path: Path) -> None:
-    good, cut, torn = tmp_path / "good.json", tmp_path / "cut.json.gz", tmp_path / "torn.zip"
-    good.write_bytes(LINES)
-    cut.write_bytes(gzip.compress(b'{"a": 1}\n' * 100_000)[:-20])
-    with zipfile.ZipFile(torn, "w") as made:
-        made.writestr("one.json", b'{"a": 1}\n')
-    torn.write_bytes(torn.read_bytes().replace(b'{"a": 1}', b'{"a": 7}'))
-    found, bad = read(cut, torn, tmp_path / "absent.json", good)
-    assert found[-3:] == expected("good.json")
-    assert [(each.file, each.line) for each in bad] == [
-        ("cut.json.gz", 0),
-        ("one.json", 0),
-        ("absent.json", 0),
-    ]
-    assert "No such file" in bad[2].error.condition
-
-
-@pytest.mark.usefixtures("block_size")
-def test_a_line_beyond_the_limit_is_refused_without_being_held(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(files, "BLOCK_SIZE_BYTES", 8)
-    monkeypatch.setattr(files, "LINE_SIZE_BYTES_MAX", 32)
-    path = tmp_path / "long.json"
-    path.write_bytes(b'{"a": 1}\n{"a": "' + b"x" * 100 + b'"}\n{"a": 3}\n')
-    found, bad = read(path)
-    assert found == [("long.json", 1, {"a": 1}), ("long.json", 3, {"a": 3})]
-    assert [(each.line, each.error.limit) for each in bad] == [(2, 32)]
 
 
 @pytest.mark.parametrize("line", [b"{", b"[1]", b"17", b'{"a": NaN}', b'{"a": 1e400}', b'{"a": "\xff"}'])
@@ -189,7 +104,8 @@ def run(
     detector = Detector(expressions, naive, bad.append, form or EventForm())
     found: list[tuple[int, tuple[int, ...]]] = []
     for first in range(0, len(lines), per_block):
-        block = Block("f", first + 1, lines[first : first + per_block], 0.0)
+        some = lines[first : first + per_block]
+        block = Block("f", range(first + 1, first + 1 + len(some)), some)
         found += [(each.line, tuple(each.rules)) for each in detector.matches_of(block)]
     return found, bad, naive, detector
 
@@ -292,7 +208,7 @@ def test_a_batch_that_is_too_much_is_asked_in_parts() -> None:
 
     detector = Detector(RULES, narrow, bad.append, EventForm())
     lines = lines_of(*({"channel": "p", "n": n} for n in (6, 1, 12, 7, 5, 8, 11)))
-    assert [tuple(each) for each in detector.matches_of(Block("f", 1, lines, 0.0))] == [
+    assert [tuple(each) for each in detector.matches_of(Block("f", range(1, 8), lines))] == [
         (line, (2,)) for line in (1, 4, 6)
     ]
     assert [each.line for each in bad] == [3, 7]
