@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import difflib
 import json
-import os
 import tomllib
 from collections.abc import Iterable
 from dataclasses import fields
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.readers.encodings import decode_text
+from pubsub_cluster.system.cpus import usable_cpu_count
 
 if TYPE_CHECKING:
     from pubsub_cluster.coordinator.config import ClusterConfig
@@ -48,6 +48,15 @@ def read_settings(path: Path) -> dict[str, Any]:
     if "limits" in settings:
         _check_table(path, "limits.", settings["limits"], {f.name: str(f.type) for f in fields(Limits)})
     return settings
+
+
+def command_config(config_file: Path | None, options: dict[str, Any]) -> ClusterConfig:
+    """Return the configuration of a file, overridden by the command-line options that were given."""
+    settings = {} if config_file is None else read_settings(config_file)
+    for name, value in options.items():
+        if value is not None:
+            settings[name] = str(Path(value).absolute()) if name in ("schema", "layout") else value
+    return cluster_config(settings, None if config_file is None else config_file.parent)
 
 
 def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> ClusterConfig:
@@ -90,9 +99,11 @@ def shards_and_replicas(workers: int | None, shards: int | None, replicas: int |
     StartError
         The numbers contradict each other.
     """
+    from pubsub_cluster.coordinator.config import WORKERS_MAX
+
     if workers is None:
         if shards is None and replicas is None:
-            cpu_count = len(os.sched_getaffinity(0))
+            cpu_count = min(usable_cpu_count(), WORKERS_MAX)
             shards = min(2, cpu_count)
             replicas = max(1, cpu_count // shards)
         return shards or 1, replicas or 1

@@ -17,7 +17,7 @@ from pubsub_cluster.cli.interrupts import run_interruptibly
 
 COMMANDS: dict[str, str] = {
     "start": "pubsub_cluster.cli.cluster.start:start",
-    "stop": "pubsub_cluster.cli.cluster.start:stop",
+    "stop": "pubsub_cluster.cli.cluster.stop:stop",
     "status": "pubsub_cluster.cli.cluster.status:status",
     "stats": "pubsub_cluster.cli.cluster.stats:stats",
     "subscribe": "pubsub_cluster.cli.data.subscriptions:subscribe",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -53,7 +52,8 @@ class ClusterConfig:
         The cluster runs ``shards * replicas`` workers. Shards split the subscriptions, which lowers latency.
         Replicas match different batches in parallel, which raises throughput.
     pin : bool
-        Pin each worker to its own CPU. Workers beyond the number of available CPUs are not pinned.
+        Pin each worker to its own CPU. Workers are not pinned under a CPU quota, or when this and other
+        clusters have taken all CPUs.
     durability : str
         With ``full``, acknowledged changes survive a power loss. With ``normal``, they survive process
         crashes only.
@@ -61,7 +61,8 @@ class ClusterConfig:
     schema : Schema
         Attribute declarations. Undeclared attributes are allowed unless the schema is closed.
     slab_chunks : int
-        Maximum number of batches in flight.
+        Maximum number of batches in flight. This default and those of `result_slot_bytes` and
+        `broadcast_ring_bytes` shrink to fit a small ``/dev/shm``.
     result_slot_bytes : int
         Size in bytes of each buffer in which a worker returns matches. Larger results are paged.
     retune_interval_s : float
@@ -220,8 +221,3 @@ def _check_listen(endpoint: str) -> None:
         records_endpoint(endpoint)
     except CallerError as error:
         raise StartError(error.condition, seen=error.seen, limit="tcp://host:port") from None
-
-
-def allowed_cpus() -> list[int]:
-    """CPUs that this process may run on, in order."""
-    return sorted(os.sched_getaffinity(0))

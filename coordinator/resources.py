@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import hashlib
 import itertools
+import logging
 import os
 import resource
 from dataclasses import asdict
@@ -18,12 +19,14 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.coordinator.buffer_sizes import describe_buffers, fit_buffers
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX, WORKERS_MAX, ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
 from pubsub_cluster.coordinator.scheduling.worker_pool import Worker
 from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.paths import (
+    LOCK_FILE,
     RECORDS_SOCKET_NAME,
     client_endpoint,
     ensure_private_dir,
@@ -36,19 +39,21 @@ from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueStore, rows_for
+from pubsub_cluster.shm.segments.lease import hold_lease, sweep_dead
 from pubsub_cluster.shm.segments.owner import (
     current_owner,
+    free_shared_bytes,
     list_segments,
     parse_name,
-    sweep_dead,
     unlink_segment,
 )
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
-LOCK_FILE = "owner.lock"
+log = logging.getLogger("pubsub_cluster.coordinator")
 FACTS_FILE = "cluster.json"
+FACTS_FORMAT = 1
 WORKER_SOCKET_NAME = "workers.sock"
 COORDINATOR_COUNTERS = (
     "batches_accepted",
@@ -117,7 +122,11 @@ class Resources:
         self.swept = sweep_dead()
         self.owner = current_owner(self.cluster_id)
         self.life = f"{self.owner.pid}-{self.owner.start_time_ticks}-{next(_lives)}"
+        self._undo.enter_context(hold_lease(self.owner))
         self._undo.callback(self._unlink_all)
+        if (fitted := fit_buffers(config, free_shared_bytes())) != config:
+            log.warning("/dev/shm is small, so buffers are reduced: %s", describe_buffers(fitted))
+            self.config = config = fitted
         self.client_endpoint = client_endpoint(self.data_dir)
         self.client_endpoints = [self.client_endpoint, *([config.listen] if config.listen else [])]
         self.worker_endpoint = f"ipc://{socket_path(self.data_dir, WORKER_SOCKET_NAME)}"
@@ -261,6 +270,7 @@ class Resources:
     @fault_point("facts.write")
     def _write_facts(self) -> None:
         facts: dict[str, Any] = {
+            "format": FACTS_FORMAT,
             "pid": self.owner.pid,
             "life": self.life,
             "cluster_id": self.cluster_id,

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster.coordinator.config import ClusterConfig, allowed_cpus
+from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
@@ -61,6 +61,7 @@ from pubsub_cluster.language.errors import BusyError, PubSubError, error_from_di
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.shm.segments.owner import unlink_segment
+from pubsub_cluster.system.cpus import pinnable_cpus
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.memory import keep_memory
@@ -124,7 +125,7 @@ class Coordinator:
         resources = self.resources
         self.store = open_store(self.config, resources.data_dir)
         given_schema = self.config.schema
-        self.config = config = with_stored_schema(self.config, self.store)
+        self.config = config = with_stored_schema(resources.config, self.store)
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
@@ -134,7 +135,7 @@ class Coordinator:
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
         self.frontend = Frontend(resources.client_endpoints, config.limits)
-        self.backend = Backend(resources.worker_endpoint, allowed_cpus() if config.pin else [])
+        self.backend = Backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
         self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
         self.delivery = Dispatcher(self.frontend.offer, self.multicast)
         heard = self.delivery.listeners, self.multicast.membership
@@ -198,7 +199,7 @@ class Coordinator:
             release_chunk=self.building.sample_or_release,
         )
         self.durable = self.delivery.durable = DurableService(
-            OutboxStore(resources.data_dir, config.durability),
+            OutboxStore(resources.data_dir, config.durability, self.store.was_interrupted),
             OutboxQuotas.of(config),
             self.delivery.keep,
             self.delivery.pushed,

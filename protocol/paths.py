@@ -17,6 +17,7 @@ from pubsub_cluster.language.errors import CallerError, StartError
 DATA_DIR_VARIABLE = "PUBSUB_CLUSTER_DATA"
 CLIENT_SOCKET_NAME = "client.sock"
 RECORDS_SOCKET_NAME = "records.sock"
+LOCK_FILE = "owner.lock"
 PORT_MAX = 65_535
 # sun_path of sockaddr_un holds 108 bytes with its closing zero.
 SOCKET_PATH_SIZE_BYTES_MAX = 107
@@ -25,13 +26,19 @@ SOCKET_PATH_SIZE_BYTES_MAX = 107
 def default_data_dir() -> Path:
     """Return ``$PUBSUB_CLUSTER_DATA``, or ``~/.local/state/pubsub-cluster`` where that is not set."""
     chosen = os.environ.get(DATA_DIR_VARIABLE)
-    if chosen:
-        return Path(chosen).expanduser()
-    return Path.home() / ".local" / "state" / "pubsub-cluster"
+    try:
+        return Path(chosen or "~/.local/state/pubsub-cluster").expanduser()
+    except RuntimeError:
+        raise StartError(
+            "there is no default data directory, because this user has no home directory",
+            remedy=f"Give one with --data or {DATA_DIR_VARIABLE}.",
+        ) from None
 
 
 def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
     """Create the directory with mode 0700 unless it exists, and check that it is private and ours.
+
+    An empty directory of this user, as ``mkdir`` leaves it, is made private.
 
     Parameters
     ----------
@@ -58,6 +65,11 @@ def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
         else:
             os.chmod(directory, 0o700)  # the umask may have taken bits away
         found = os.lstat(directory)
+        if _can_tighten(directory, found):
+            os.chmod(directory, 0o700)
+            if _is_empty(directory):
+                return directory
+            os.chmod(directory, stat.S_IMODE(found.st_mode))  # someone has just added a file
     except OSError as error:
         raise StartError(
             f"the directory {directory} cannot be created or read",
@@ -67,6 +79,13 @@ def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
         ) from error
     _check_private(directory, found)
     return directory
+
+
+def check_existing_dir(directory: Path) -> None:
+    """Raise what `ensure_private_dir` would for an existing path, but change nothing."""
+    found = os.lstat(directory)
+    if not _can_tighten(directory, found):
+        _check_private(directory, found)
 
 
 def socket_path(data_dir: str | os.PathLike[str], name: str = CLIENT_SOCKET_NAME) -> Path:
@@ -127,6 +146,16 @@ def records_endpoint(endpoint: str) -> str:
     )
 
 
+def _can_tighten(directory: Path, found: os.stat_result) -> bool:
+    is_ours = stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid()
+    is_shared = found.st_mode & stat.S_ISVTX  # such as an empty /tmp
+    return is_ours and not is_shared and found.st_mode & 0o777 != 0o700 and _is_empty(directory)
+
+
+def _is_empty(directory: Path) -> bool:
+    return set(os.listdir(directory)) <= {"lost+found"}
+
+
 def _check_private(directory: Path, found: os.stat_result) -> None:
     where = f"the directory {directory}"
     if not stat.S_ISDIR(found.st_mode):
@@ -141,7 +170,7 @@ def _check_private(directory: Path, found: os.stat_result) -> None:
             f"{where} belongs to another user",
             seen=found.st_uid,
             limit=os.getuid(),
-            remedy="Choose a directory of your own with --data.",
+            remedy="Choose a directory of your own with --data, such as a new subdirectory of this one.",
             path=str(directory),
         )
     mode = stat.S_IMODE(found.st_mode) & 0o777

@@ -1,12 +1,13 @@
-"""Child processes: started by module name, watched through a pidfd, never left behind."""
+"""Child processes: started by module name, watched through a descriptor, never left behind."""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
-import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 from pubsub_cluster.system import low_priority
@@ -35,7 +36,7 @@ class Child:
     Attributes
     ----------
     pid : int
-    pidfd : int
+    exit_fd : int
         Readable when the process has ended; register it in the poller.
 
     Raises
@@ -54,21 +55,20 @@ class Child:
         self.pid = self._process.pid
         lower_child_priority(self.pid, niceness)
         try:
-            self.pidfd = os.pidfd_open(self.pid)
+            self.exit_fd = watch_exit(self.pid)
         except OSError:
             self._process.kill()
             self._process.wait()
             raise
 
     def kill(self) -> None:
-        """Kill the process; its end is then seen on `pidfd`."""
-        with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
+        """Kill the process; its end is then seen on `exit_fd`."""
+        self._process.kill()
 
     def reap(self) -> int:
         """Collect an ended process; return its exit status."""
         status = self._process.wait()
-        os.close(self.pidfd)
+        os.close(self.exit_fd)
         return status
 
     def end(self, grace_s: float = STOP_GRACE_S) -> None:
@@ -78,6 +78,40 @@ class Child:
         except subprocess.TimeoutExpired:
             self.kill()
         self.reap()
+
+
+def open_pidfd(pid: int) -> int | None:
+    """Return a pidfd, or None if this Python build, kernel or sandbox has none."""
+    if not hasattr(os, "pidfd_open"):
+        return None
+    try:
+        return os.pidfd_open(pid)
+    except OSError as error:
+        if error.errno in (errno.ENOSYS, errno.EPERM, errno.EACCES, errno.ENODEV):
+            return None
+        raise
+
+
+def watch_exit(pid: int) -> int:
+    """Return a descriptor that is readable once a child can be reaped without blocking."""
+    if (pidfd := open_pidfd(pid)) is not None:
+        return pidfd
+    read_fd, write_fd = os.pipe()
+
+    def wait() -> None:
+        with contextlib.suppress(ChildProcessError):  # already reaped
+            os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+        with contextlib.suppress(BrokenPipeError):
+            os.write(write_fd, b"x")
+        os.close(write_fd)
+
+    try:
+        threading.Thread(target=wait, name=f"wait-{pid}", daemon=True).start()
+    except RuntimeError as error:
+        os.close(read_fd)
+        os.close(write_fd)
+        raise OSError(errno.EAGAIN, str(error)) from error
+    return read_fd
 
 
 def child_command(module: str, arguments: list[str], low_priority: bool) -> list[str]:

@@ -43,6 +43,15 @@ def tie_to_parent(parent_pid: int) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
+def pid_namespace() -> str | None:
+    """Return a name that two processes share only if a pid means the same to both; None if unknown."""
+    try:
+        with open("/proc/sys/kernel/random/boot_id") as boot:
+            return f"{boot.read().strip()}/{os.stat('/proc/self/ns/pid').st_ino}"
+    except OSError:
+        return None
+
+
 def on_stop(stop: Callable[[], None]) -> None:
     """Call `stop` on SIGINT, SIGTERM or SIGHUP.
 

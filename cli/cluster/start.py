@@ -1,4 +1,4 @@
-"""``start`` and ``stop``.
+"""``start``.
 
 By default the coordinator runs in this process. With ``--detach`` it runs in its own session, logs to
 ``coordinator.log`` and reports readiness or a startup error through a pipe. With ``--supervise`` it runs as
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from pubsub_cluster.cli.common import cluster_options, data_option, emit_json, is_running, json_option, note
+from pubsub_cluster.cli.common import data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 from pubsub_cluster.system.log_setup import (
@@ -33,13 +33,9 @@ from pubsub_cluster.system.log_setup import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from pubsub_cluster.client import Client
     from pubsub_cluster.coordinator.config import ClusterConfig
 
 READY_WAIT_S_MAX = 120.0
-STOP_WAIT_S_MAX = 60.0
 POLL_S = 0.05
 LOG_NAME = "coordinator.log"
 LOG_TAIL_LINES = 8
@@ -130,15 +126,10 @@ def start(
     See docs/reference/configuration.md for all settings and the schema file. --supervise is not needed
     under a service manager such as systemd: see docs/operations/deploy.md.
     """
-    from pubsub_cluster.cli.config_file import cluster_config, read_settings
+    from pubsub_cluster.cli.config_file import command_config
     from pubsub_cluster.language.errors import StartError
 
-    settings = {} if config_file is None else read_settings(config_file)
-    for name in ("schema", "layout"):
-        if options[name] is not None:
-            options[name] = str(Path(options[name]).absolute())
-    settings.update((name, value) for name, value in options.items() if value is not None)
-    config = cluster_config(settings, None if config_file is None else config_file.parent)
+    config = command_config(config_file, options)
     if is_running(config.data_dir):
         raise StartError(
             "a cluster is already running on this data directory",
@@ -262,11 +253,20 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
     endpoint = client_endpoint(config.data_dir)
     pids = process_ids(status)
     if as_json:
-        emit_json({"ready": True, "endpoint": endpoint, "data_dir": str(config.data_dir), "pids": pids})
+        emit_json(
+            {
+                "ready": True,
+                "endpoint": endpoint,
+                "listen": config.listen,
+                "data_dir": str(config.data_dir),
+                "pids": pids,
+            }
+        )
         return
     workers = counted(config.workers, "worker")
     lines = [
         f"READY  {endpoint}",
+        *([f"  listen    {config.listen}"] if config.listen else []),
         f"  shards    {config.shards} x {counted(config.replicas, 'replica')} = {workers}",
         "  pids      " + ", ".join(f"{name} {pid}" for name, pid in pids.items()),
         f"  next      pubsub-cluster subscribe 'price > 100' --owner me --data {config.data_dir}",
@@ -284,57 +284,3 @@ def process_ids(status: dict[str, Any]) -> dict[str, int]:
 
 def _tail(log: Path) -> str:
     return " | ".join(log.read_text(errors="replace").splitlines()[-LOG_TAIL_LINES:])
-
-
-@click.command()
-@cluster_options
-@json_option
-def stop(connect: Callable[[], Client], as_json: bool) -> None:
-    """Stop a cluster and wait for its processes to exit.
-
-    Accepted batches are answered first; every acknowledged subscription is kept for the next start.
-
-    \b
-    Example:
-      pubsub-cluster stop --data ./data
-    """
-    from pubsub_cluster.language.errors import ClusterError
-
-    begin = time.monotonic()
-    with connect() as client:
-        pids = process_ids(client.status())
-        client.stop_cluster()
-    left = _wait_gone(pids, STOP_WAIT_S_MAX)
-    if left:
-        raise ClusterError(
-            "some cluster processes are still running after the stop request",
-            seen=", ".join(f"{name} {pid}" for name, pid in left.items()),
-            limit=f"{STOP_WAIT_S_MAX:.0f} s",
-            remedy="A process that hangs can be killed: no acknowledged change is lost.",
-        )
-    seconds = round(time.monotonic() - begin, 3)
-    if as_json:
-        emit_json({"stopped": True, "seconds": seconds, "pids": pids})
-    else:
-        gone = "process" if len(pids) == 1 else "processes"
-        click.echo(f"Stopped in {seconds:.1f} s; {len(pids)} {gone} exited.")
-
-
-def _wait_gone(pids: dict[str, int], wait_s: float) -> dict[str, int]:
-    """Wait until the processes have ended; return those that have not."""
-    until = time.monotonic() + wait_s
-    left = dict(pids)
-    while left and time.monotonic() < until:
-        left = {name: pid for name, pid in left.items() if _is_alive(pid)}
-        if left:
-            time.sleep(POLL_S)
-    return left
-
-
-def _is_alive(pid: int) -> bool:
-    """Return whether a process is running; a zombie is not."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return False
-    return stat.rpartition(")")[2].split()[0] not in "ZX"

@@ -35,6 +35,8 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append("the tuner is restarting: index rebuilds are paused")
     if tuner.get("last_build_failed"):
         warnings.append("the last index build failed: see `pubsub-cluster tune show`")
+    if reason := status.get("multicast", {}).get("unavailable"):
+        warnings.append(f"multicast is unavailable: {reason}")
     if not status["chunks_free"]:
         warnings.append("no batch buffer is free: publishers get backpressure")
     return Health("unhealthy" if failures else "degraded" if warnings else "healthy", failures + warnings)
@@ -64,6 +66,7 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
     private, shared = (size(sum(status[name].values())) for name in ("memory", "segments"))
     return {
         "endpoint": status["endpoint"],
+        **({"listen": status["listen"]} if status.get("listen") else {}),
         "cluster": f"pid {status['pid']}, engine {status['engine']}, {shape}",
         "subscriptions": f"{status['subscriptions']:,} ({index})",
         "events": f"{count['events_matched']:,} processed, {count['events_refused']:,} refused, {matches}",

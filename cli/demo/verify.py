@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gc
 import multiprocessing
-import os
 import signal
 from collections import Counter
 from collections.abc import Callable
@@ -24,6 +23,7 @@ from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.system.cpus import usable_cpu_count
 
 SAMPLED_FLIGHTS = 500
 SAMPLED_ALERTS = 4_000
@@ -123,7 +123,7 @@ def verify(
     pair_count = 0
     shared = (flights.schema(), sample, [alerts[idx].expr for idx in sample])
     with ProcessPoolExecutor(
-        process_count or len(os.sched_getaffinity(0)),
+        process_count or usable_cpu_count(),
         mp_context=multiprocessing.get_context("spawn"),
         initializer=_prepare,
         initargs=shared,

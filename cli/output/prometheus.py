@@ -74,6 +74,9 @@ METRICS = (
     Metric(
         "durable_dropped_total", "Records dropped for durable receivers", ("durable_receivers", "dropped")
     ),
+    Metric("storage_damaged", "1 if the last snapshot or storage check failed", ("durable", "damaged")),
+    Metric("builds_failed_total", "Index builds that failed", ("tuner", "builds_failed")),
+    Metric("last_build_failed", "1 if the last index build failed", ("tuner", "last_build_failed")),
     Metric("retained_events", "Retained events", ("retained", "events")),
     Metric("retained_bytes", "Bytes of retained events", ("retained", "size_bytes")),
     Metric("self_check_rows_total", "Subscriptions that events were checked against", ("self_check", "rows")),

@@ -23,6 +23,7 @@ from pubsub_cluster.protocol.multicast import (
     whole_topic,
 )
 from pubsub_cluster.protocol.paths import records_endpoint
+from pubsub_cluster.protocol.tcp import configure_tcp
 
 MESSAGES_QUEUED_MAX = 1_000
 MESSAGES_PER_TURN_MAX = 1_024
@@ -75,6 +76,7 @@ class MulticastReader:
             self._life = bytes.fromhex(facts["topics"])
             if len(self._life) != LIFE_SIZE_BYTES:
                 raise ValueError(f"{len(self._life)} bytes")
+            configure_tcp(self.socket, facts["endpoint"])
             self.socket.connect(facts["endpoint"])
         except (zmq.ZMQError, KeyError, TypeError, ValueError) as error:
             self.close()

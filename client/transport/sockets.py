@@ -17,6 +17,7 @@ from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.multicast import Record
+from pubsub_cluster.protocol.tcp import configure_tcp
 
 QUEUED_MESSAGES_MAX = 1_000
 # Plain numbers: combining pyzmq's flags costs more than sending a frame.
@@ -147,6 +148,7 @@ class Transport:
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.MAXMSGSIZE, REPLY_FRAME_SIZE_BYTES_MAX)
         try:
+            configure_tcp(socket, self._endpoint)
             socket.connect(self._endpoint)
         except (zmq.ZMQError, TypeError) as error:
             socket.close(linger=0)

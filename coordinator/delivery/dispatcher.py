@@ -85,8 +85,6 @@ class Dispatcher:
         ------
         LimitError
             The listener limit is reached, even after removing disconnected ones.
-        SegmentError
-            The multicast ring cannot be allocated.
         """
         if self.listeners.is_full:
             self.sweep()

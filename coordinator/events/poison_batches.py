@@ -13,6 +13,7 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.system.fault_points import fault_point
 
 POISON_DIR = "poison"
+POISON_FORMAT = 1
 POISON_FILES_MAX = 16
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -41,7 +42,7 @@ def _write_batch(path: Path, batches: BatchService, batch: OpenBatch) -> None:
     header, buffers = batches.payload(batch)
     (publication,) = batch.group  # a group is divided, never refused
     _, publisher, batch_id = publication.key
-    facts = {"publisher": publisher, "batch_id": batch_id, "batch": header}
+    facts = {"format": POISON_FORMAT, "publisher": publisher, "batch_id": batch_id, "batch": header}
     with path.open("wb") as file:
         file.write(orjson.dumps({**facts, "buffer_sizes": [memoryview(buffer).nbytes for buffer in buffers]}))
         file.write(b"\n")

@@ -17,7 +17,9 @@ from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import PROTOCOL_VERSION
 from pubsub_cluster.protocol.multipart import REQUESTS_MAX
+from pubsub_cluster.shm.segments.lease import LEASE_KIND
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, parse_name
+from pubsub_cluster.system.process import pid_namespace
 
 
 def greeting(resources: Resources, schema: Schema) -> dict[str, Any]:
@@ -61,6 +63,8 @@ def matching_status(
         "cluster_id": resources.cluster_id,
         "pid": resources.owner.pid,
         "endpoint": resources.client_endpoint,
+        "listen": resources.config.listen,
+        "pid_namespace": pid_namespace(),
         "data_dir": str(resources.data_dir),
         "engine": resources.config.engine,
         "shards": pool.shards,
@@ -81,6 +85,7 @@ def matching_status(
             "ready": tuner.ready,
             "restarts": tuner.restarts,
             "last_build_failed": bool(tuner.history) and "error" in tuner.history[-1],
+            "builds_failed": tuner.builds_failed,
             "building": tuner.building.generation if tuner.building else None,
             "sampled_events": tuner.policy.sample_count,
         },
@@ -103,7 +108,7 @@ def _segment_sizes(resources: Resources) -> dict[str, int]:
     sizes: dict[str, int] = {}
     for name in list_segments(resources.cluster_id):
         parts = parse_name(name)
-        if parts is None:
+        if parts is None or parts.owner != resources.owner or parts.kind == LEASE_KIND:
             continue
         try:
             with open(f"{SHM_DIRECTORY}/{name}", "rb") as file:

@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.change_log_format import INSERT_GROUP
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, kept_groups
+from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.storage.snapshots import (
     RESTORE_FILE,
     SNAPSHOT_DIR,
@@ -29,20 +30,23 @@ from pubsub_cluster.coordinator.storage.snapshots import (
     SnapshotInfo,
     write_snapshot,
 )
+from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX as STATISTICS_PREFIX
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.language.errors import LimitError, StartError, StoreError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.catalogue.store import rows_for
 from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
 from pubsub_cluster.shm.files.packed_file import MAGIC, PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, free_shared_bytes
 from pubsub_cluster.system.fault_points import fault_point
 
 BACKUP_KIND = "backup"
+CAPACITY_GROWTH = 4
 
 
 @fault_point("backup.write")
@@ -67,7 +71,7 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
         "clock_us": task.clock_us,
     }
     connection.execute("BEGIN")  # read a consistent snapshot
-    with PackedWriter(path, BACKUP_KIND) as file:
+    with PackedWriter(path, BACKUP_KIND, concurrent=True, mode=0o600) as file:
         write_groups(file, kept_groups(connection, task.store_path, found))
         size_bytes = file.finish(facts)
     return {**{name: facts[name] for name in ("version", "subscriptions")}, "size_bytes": size_bytes}
@@ -102,8 +106,8 @@ def _is_of_another_kind(path: Path) -> bool:
 def _check_not_reserved(task: MaintenanceTask) -> None:
     """Refuse a backup under a name that the cluster overwrites or deletes."""
     path, data_dir = Path(task.path).resolve(), Path(task.data_dir).resolve()
-    prefixes = (RESTORE_FILE, STATISTICS_PREFIX)
-    is_own = path.name.startswith(prefixes) or path.name.endswith((".sqlite-wal", ".sqlite-shm"))
+    prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, "coordinator.log")
+    is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
     if is_snapshot or (is_own and path.parent == data_dir):
         raise StoreError(
@@ -158,9 +162,20 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
 
 def _taken_over(file: PackedFile, schema_text: str, limits: Limits) -> tuple[CatalogueWriter, Registry]:
     schema = Schema.from_json(orjson.loads(schema_text))
-    catalogue = CatalogueWriter.in_memory(limits.subscriptions_max)
-    registry = Registry(catalogue, schema, limits)
-    registry.replay(lambda: (change for _, changes in read_groups(file) for change in changes))
+    # A row has a fixed share of each pool, so large subscriptions need spare rows.
+    rows = rows_for(file.facts["subscriptions"])
+    while True:
+        catalogue = CatalogueWriter.in_memory(min(rows, limits.subscriptions_max))
+        registry = Registry(catalogue, schema, limits)
+        try:
+            registry.replay(lambda: (change for _, changes in read_groups(file) for change in changes))
+            break
+        except StartError as error:
+            cause = error.__cause__
+            is_full = isinstance(cause, LimitError) and cause.fields.get("limit_name") == "subscriptions_max"
+            if not is_full or rows >= limits.subscriptions_max:
+                raise
+        rows *= CAPACITY_GROWTH
     if registry.live_count != file.facts["subscriptions"]:
         raise StoreError(
             "the backup's contents do not match its metadata",
@@ -190,7 +205,7 @@ def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
 
 @fault_point("restore.copy")
 def _copy(file: PackedFile, path: Path, lineage: str) -> None:
-    with PackedWriter(path, BACKUP_KIND) as copy:
+    with PackedWriter(path, BACKUP_KIND, mode=0o600) as copy:
         for name in file.names():
             copy.add(name, file.column(name))
         copy.finish({**file.facts, "lineage": lineage})
@@ -241,7 +256,7 @@ def replace_changes(
     try:
         with contextlib.closing(sqlite3.connect(data_dir / STORE_FILE)) as connection:
             connection.execute("PRAGMA synchronous = FULL")
-            with connection:
+            with write_lock(data_dir / STORE_FILE), connection:
                 _replace(connection, groups, meta)
     except sqlite3.Error as error:
         raise StoreError(

@@ -215,6 +215,7 @@ class MaintenanceService:
             "snapshot": self.snapshot,
             "working_on": self._running.kind if self._running else None,
             "damage": self.damage,
+            "damaged": self.damage is not None,
         }
 
     def tick(self, now_s: float) -> None:

@@ -10,17 +10,16 @@ groups, which depend on it, also fail until the caller rolls back and calls `res
 from __future__ import annotations
 
 import contextlib
-import logging
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.coordinator.storage.change_log_format import meta, prepare
+from pubsub_cluster.coordinator.storage.change_log_format import READABLE_FORMATS, meta, prepare
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
-from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile
-from pubsub_cluster.coordinator.storage.watermarks import Watermarks
+from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.files.change_groups import (
     NO_CHANGES,
@@ -35,11 +34,11 @@ from pubsub_cluster.system.fault_points import fault_point
 
 STORE_FILE = "catalogue.sqlite"
 QUEUED_GROUPS_MAX = 1_024
-log = logging.getLogger("pubsub_cluster.coordinator")
 ADDED = {SUBSCRIBE: 1, UPDATE: 0, UNSUBSCRIBE: -1}  # subscriptions, by operation
 
 _INSERT = "INSERT INTO changes VALUES (?, ?, ?, ?, ?, ?, ?)"
 _LAST = "SELECT last_version FROM changes ORDER BY first_version DESC LIMIT 1"
+_COMPACTED = "SELECT value FROM meta WHERE key = 'version'"
 _SELECT = "SELECT body, crc FROM changes WHERE last_version > ? ORDER BY first_version"
 _SELECT_ONE = "SELECT body, crc FROM changes WHERE first_version <= ? ORDER BY first_version DESC LIMIT 1"
 
@@ -87,6 +86,28 @@ class LogEnd(NamedTuple):
     handle: int
 
 
+def check_change_log(data_dir: Path, durability: str) -> SqliteFile:
+    """Return the log's file, unchanged; raise `StoreError` if it has another format or has lost changes."""
+    file = SqliteFile(data_dir / STORE_FILE, durability, "change log")
+    file.check_format(READABLE_FORMATS)
+    if not (data_dir / MARKS_FILE).exists():
+        return file
+    marks = Watermarks(data_dir)
+    last = max(int(file.peek(query) or 0) for query in (_LAST, _COMPACTED))
+    if last < marks.version:
+        missing = f"{file.path}-wal" if file.path.exists() else file.path
+        file.report_loss(
+            StoreError(
+                "the change log ends before the last acknowledged change",
+                seen=f"version {last} ({file.path})",
+                limit=f"version {marks.version}",
+                remedy=f"Put back {missing}, or restore a backup. To continue without the missing changes, "
+                f"remove {marks.path}.",
+            )
+        )
+    return file
+
+
 class ChangeLog:
     """The change log of one data directory.
 
@@ -109,23 +130,25 @@ class ChangeLog:
     end : LogEnd
         The end of the log when it was opened.
     marks : Watermarks
+    was_interrupted : bool
+        The previous run did not close the log.
     """
 
     def __init__(self, data_dir: Path, durability: str) -> None:
         self.path = data_dir / STORE_FILE
-        self._durability = durability
-        self._file = SqliteFile(self.path, durability, "change log")
+        self._file = check_change_log(data_dir, durability)
+        self.was_interrupted = self._file.has_wal()
         self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._disconnect)
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread
         self._next_group_id = 1
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         with self._file.explained("opened"), contextlib.closing(self._connect()) as connection:
-            prepare(connection)
+            with write_lock(self.path):
+                prepare(connection)
             self.lineage = str(meta(connection, "lineage"))
             self.end = self._end(connection)
         self._file.opened()
         self.marks = Watermarks(data_dir)
-        self._check_end()
 
     @property
     def wake_fd(self) -> int:
@@ -169,7 +192,12 @@ class ChangeLog:
     @fault_point("schema.write")
     def keep_schema(self, schema_json: str) -> None:
         """Remember the schema beside the changes."""
-        with self._file.explained("written"), contextlib.closing(self._connect()) as connection, connection:
+        with (
+            self._file.explained("written"),
+            write_lock(self.path),
+            contextlib.closing(self._connect()) as connection,
+            connection,
+        ):
             connection.execute("INSERT OR REPLACE INTO meta VALUES ('schema', ?)", (schema_json,))
 
     def is_empty(self) -> bool:
@@ -214,7 +242,8 @@ class ChangeLog:
                 with self._file.explained("written"):
                     self._file.check()
                     self._connection = self._connection or self._connect()
-                    _write(self._connection, groups)
+                    with write_lock(self.path):
+                        _write(self._connection, groups)
                 self.marks.committed(groups[-1].last_version)
             except StoreError as error:
                 self._failure = error
@@ -237,21 +266,6 @@ class ChangeLog:
         (last,) = connection.execute(_LAST).fetchone() or (0,)
         version, handle = (int(meta(connection, key) or 0) for key in ("version", "handle"))
         return LogEnd(max(version, last), handle)
-
-    def _check_end(self) -> None:
-        """Raise `StoreError` when the table ends before what was acknowledged."""
-        if self.end.version >= self.marks.version:
-            return
-        lost = StoreError(
-            "the change log ends before the last acknowledged change",
-            seen=f"version {self.end.version} ({self.path})",
-            limit=f"version {self.marks.version}",
-            remedy=f"Put back {self.path}-wal, or restore a backup. To continue without the missing changes, "
-            f"remove {self.marks.path}.",
-        )
-        if self._durability == "full":
-            raise lost
-        log.error("%s", lost)  # possible after a power loss at this durability level
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:

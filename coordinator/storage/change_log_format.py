@@ -5,10 +5,9 @@ from __future__ import annotations
 import sqlite3
 import uuid
 
-from pubsub_cluster.language.errors import StoreError
-
 STORE_FORMAT = "3"
 FORMAT_WITHOUT_CRC, FORMAT_WITHOUT_ORIGIN = "1", "2"
+READABLE_FORMATS = (FORMAT_WITHOUT_CRC, FORMAT_WITHOUT_ORIGIN, STORE_FORMAT)
 _TABLES = """
 CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS changes (
@@ -36,13 +35,7 @@ def meta(connection: sqlite3.Connection, key: str) -> str | None:
 
 
 def prepare(connection: sqlite3.Connection) -> None:
-    """Create the tables or migrate them to the current format.
-
-    Raises
-    ------
-    StoreError
-        The format is unsupported.
-    """
+    """Create the tables or migrate them from one of `READABLE_FORMATS`."""
     connection.executescript(_TABLES)
     with connection:
         connection.execute("INSERT OR IGNORE INTO meta VALUES ('format', ?)", (STORE_FORMAT,))
@@ -52,11 +45,3 @@ def prepare(connection: sqlite3.Connection) -> None:
             connection.execute(_ADD + column)
         if later_columns:
             connection.execute("UPDATE meta SET value = ? WHERE key = 'format'", (STORE_FORMAT,))
-    found = meta(connection, "format")
-    if found != STORE_FORMAT:
-        raise StoreError(
-            "the change log has an unsupported format",
-            seen=found,
-            limit=STORE_FORMAT,
-            remedy="Start the version of pubsub-cluster that wrote this data directory.",
-        )

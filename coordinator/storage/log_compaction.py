@@ -18,6 +18,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.coordinator.storage.change_log_format import INSERT_GROUP
+from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
 from pubsub_cluster.language.arrays import I8, U8
 from pubsub_cluster.shm.files.change_groups import (
     GROUP_CHANGES,
@@ -149,11 +150,13 @@ def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> i
         firsts.append(first)
         waiting += kept
         if len(waiting) >= GROUP_CHANGES or len(firsts) >= GROUP_CHANGES:
-            _rewrite(connection, firsts, waiting, found)
+            with write_lock(path):
+                _rewrite(connection, firsts, waiting, found)
             firsts, waiting = [], []
             time.sleep(PAUSE_S)
     if firsts:
-        _rewrite(connection, firsts, waiting, found)
+        with write_lock(path):
+            _rewrite(connection, firsts, waiting, found)
     return dead
 
 

@@ -19,10 +19,11 @@ from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, put_in_place
 from pubsub_cluster.tuner.messages import FrozenTable
 
 SETTINGS_FILE = "settings.json"
+SETTINGS_FORMAT = 1
 log = logging.getLogger(__name__)
 
 
-class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Settings(msgspec.Struct, frozen=True):
     """The persisted tuning settings.
 
     Attributes
@@ -34,22 +35,41 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         The frozen tables, once known.
     statistics : ImportedStatistics or None
         Imported statistics; None uses a sample of live events.
+    format : int
+        Missing in the files of release 0.1.0.
     """
 
     values: dict[str, float] = {}
     is_frozen: bool = False
     tables: tuple[FrozenTable, ...] | None = None
     statistics: ImportedStatistics | None = None
+    format: int = SETTINGS_FORMAT
 
 
 def read_settings(data_dir: Path) -> Settings:
-    """Return the stored settings, or defaults if the file is missing or (with a warning) invalid."""
+    """Return the stored settings. Whatever is unreadable or unknown is skipped with a warning.
+
+    Raises
+    ------
+    StoreError
+        The file has another format, which the next write would destroy.
+    """
     path = data_dir / SETTINGS_FILE
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Settings)
+        stored = msgspec.json.decode(path.read_bytes(), type=dict[str, object])
+        if stored.get("format", SETTINGS_FORMAT) != SETTINGS_FORMAT:
+            raise StoreError(
+                "the settings file has an unsupported format",
+                seen=stored["format"],
+                limit=SETTINGS_FORMAT,
+                remedy=f"Start the version of pubsub-cluster that wrote it, or remove {path}.",
+            )
+        if unknown := sorted(stored.keys() - set(Settings.__struct_fields__)):
+            log.warning("ignoring the stored keys %s, which are unknown (%s)", unknown, path)
+        return msgspec.convert(stored, Settings)
     except FileNotFoundError:
         return Settings()
-    except (OSError, msgspec.DecodeError) as error:
+    except (OSError, UnicodeDecodeError, msgspec.DecodeError) as error:
         log.warning("ignoring the stored `tune set` settings: %s (%s)", error, path)
         return Settings()
 

@@ -98,7 +98,7 @@ def write_snapshot(
     folder = data_dir / SNAPSHOT_DIR
     folder.mkdir(mode=0o700, exist_ok=True)
     path = snapshot_path(data_dir, facts.version, facts.lineage)
-    with PackedWriter(path, SNAPSHOT_KIND) as file:
+    with PackedWriter(path, SNAPSHOT_KIND, mode=0o600) as file:
         for name, column in catalogue.columns.items():
             file.add(name, column)
         file.add("row_version", row_version)
@@ -135,8 +135,8 @@ def oldest_version(data_dir: Path, lineage: str) -> int | None:
 @fault_point("snapshot.foreign")
 def remove_foreign(data_dir: Path, lineage: str) -> None:
     """Remove partial files, restore leftovers and snapshots of other lineages."""
-    for path in data_dir.glob(f"{RESTORE_FILE}*"):
-        path.unlink(missing_ok=True)
+    for name in (RESTORE_FILE, RESTORE_FILE + PART_SUFFIX):
+        (data_dir / name).unlink(missing_ok=True)
     for path in (data_dir / SNAPSHOT_DIR).glob(f"{SNAPSHOT_PATTERN}*"):
         if path.name.endswith(PART_SUFFIX) or not path.name.endswith(f"-{lineage[:8]}{SUFFIX}"):
             path.unlink(missing_ok=True)

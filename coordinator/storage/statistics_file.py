@@ -26,7 +26,7 @@ PREFIX = "statistics-"
 COUNT_AGAIN = "pubsub-cluster pipeline statistics"
 
 
-class ImportedStatistics(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ImportedStatistics(msgspec.Struct, frozen=True):
     """Statistics in the data directory.
 
     Attributes
@@ -90,7 +90,7 @@ def copy_statistics(given: Path, data_dir: Path, schema_json: str) -> dict[str, 
 
 def remove_statistics(data_dir: Path, keep: str | None) -> None:
     """Remove all copies except `keep`; best effort."""
-    for path in data_dir.glob(f"{PREFIX}*"):
+    for path in data_dir.glob(f"{PREFIX}{'[0-9a-f]' * 32}.packed*"):
         if path.name != keep:
             with contextlib.suppress(OSError):
                 path.unlink()

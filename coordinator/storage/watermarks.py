@@ -20,7 +20,7 @@ from pubsub_cluster.system.fault_points import fault_point
 MARKS_FILE = "marks"
 MARKS_SIZE_BYTES = 4_096
 MARKS_STAMP = int.from_bytes(b"PSCMARK\x01", "little")
-_CLOCK, _VERSION = 2, 4  # words; the stamp is word 0
+_CLOCK, _VERSION, _OUTBOX = 2, 4, 6  # words; the stamp is word 0
 
 
 class Watermarks:
@@ -84,6 +84,16 @@ class Watermarks:
         """Record the last durable version; call from one thread only."""
         self._words[_VERSION] = version
         self._words[_VERSION + 1] = version
+
+    @property
+    def outbox_commit(self) -> int:
+        """The number of the outbox's last durable commit; 0 if unknown, as in release 0.1.0."""
+        return self._get(_OUTBOX)
+
+    @outbox_commit.setter
+    def outbox_commit(self, value: int) -> None:
+        self._words[_OUTBOX] = value
+        self._words[_OUTBOX + 1] = value
 
     def _get(self, word: int) -> int:
         return int(min(self._words[word], self._words[word + 1]))

@@ -1,7 +1,7 @@
 """Starts child processes, exchanges messages with them and detects their exit.
 
 A child's socket identity includes its pid, so messages from a dead predecessor can be ignored. Exits are
-detected through pidfds in the same poller as the sockets.
+detected through descriptors in the same poller as the sockets.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import zmq
 
 from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, readable
 from pubsub_cluster.system.child_process import Child
+from pubsub_cluster.system.cpus import CpuClaims
 from pubsub_cluster.system.entry_points import (
     EXPRESSION_COMPILER_MODULE,
     RETAINER_MODULE,
@@ -62,12 +63,12 @@ class Backend:
     ----------
     endpoint : str
     cpus : list of int
-        CPUs to pin workers to, one each; further workers are not pinned.
+        CPUs to pin workers to, one each. A worker that finds none free is not pinned.
     """
 
     def __init__(self, endpoint: str, cpus: list[int]) -> None:
         self._endpoint = endpoint
-        self._cpus = cpus
+        self._cpus = CpuClaims(cpus)
         self._context = zmq.Context()
         self._socket: zmq.Socket[bytes] = self._context.socket(zmq.ROUTER)
         self._socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
@@ -108,10 +109,10 @@ class Backend:
             is_worker, low_priority = child is not None and child >= 0, child in self._low_priority
             if is_worker and child is not None:
                 arguments += ["--worker", str(child)]
-                if self._places[child] < len(self._cpus):
-                    arguments += ["--cpu", str(self._cpus[self._places[child]])]
                 arguments += ["--gently"] if low_priority else []
             try:
+                if is_worker and (cpu := self._cpus.claim(self._places[child])) is not None:
+                    arguments += ["--cpu", str(cpu)]
                 niceness = TUNER_NICENESS if child is TUNER else WORKER_NICENESS
                 started = Child(_module(child), arguments, niceness, low_priority)
             except OSError as error:  # out of resources: retry later
@@ -125,7 +126,7 @@ class Backend:
             log.info("started %s (pid %d)", _name(child), started.pid, extra=extra)
             self._children[child] = started
             self._child_of[_identity(child, started)] = child
-            self._poller.register(started.pidfd, zmq.POLLIN)
+            self._poller.register(started.exit_fd, zmq.POLLIN)
             if is_worker and child is not None:
                 yield child
 
@@ -138,6 +139,7 @@ class Backend:
         """Cancel a pending start and drop the child's state."""
         self._due.pop(child, None)
         self._places.pop(child, None)
+        self._cpus.keep_only(set(self._places.values()))
         self._low_priority.discard(child)
         self.pinned.pop(child, None)
 
@@ -151,12 +153,12 @@ class Backend:
         return {_name(child): process.pid for child, process in self._children.items()}
 
     def ended(self, ready: set[object]) -> list[int | None]:
-        """Collect children whose pidfd is among `ready`; return them."""
-        found = [child for child, process in self._children.items() if process.pidfd in ready]
+        """Collect children whose `exit_fd` is among `ready`; return them."""
+        found = [child for child, process in self._children.items() if process.exit_fd in ready]
         for child in found:
             process = self._children.pop(child)
             del self._child_of[_identity(child, process)]
-            self._poller.unregister(process.pidfd)
+            self._poller.unregister(process.exit_fd)
             status = process.reap()
             level = logging.WARNING if status else logging.INFO
             extra = event("process_exited", child=_name(child), child_pid=process.pid, status=status)
@@ -213,6 +215,7 @@ class Backend:
         for process in self._children.values():
             process.end()
         self._children.clear()
+        self._cpus.keep_only(set())
         self._socket.close(linger=0)
         self._context.term()
 

@@ -11,6 +11,7 @@ import zmq
 
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.protocol.tcp import configure_tcp
 
 # Plain ints: combining pyzmq's flag enums costs more than a send. Socket options are faster as enums.
 NOT_LAST = int(zmq.NOBLOCK) | int(zmq.SNDMORE)
@@ -30,6 +31,7 @@ def bind(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> None:
     """
     for endpoint in endpoints:
         try:
+            configure_tcp(socket, endpoint)
             socket.bind(endpoint)
         except zmq.ZMQError as error:
             raise StartError(
@@ -37,6 +39,12 @@ def bind(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> None:
                 seen=endpoint,
                 remedy="Choose another with --listen: its port and the next one must be free.",
             ) from error
+
+
+def check_bindable(endpoint: str) -> None:
+    """Raise `StartError` if `bind` would."""
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as socket:
+        bind(socket, [endpoint])
 
 
 def readable(socket: zmq.Socket[bytes]) -> bool:

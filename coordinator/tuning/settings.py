@@ -48,9 +48,13 @@ class RuntimeSettings:
     def _recovered(self) -> Settings:
         """Load and validate the stored settings."""
         kept = read_settings(self.data_dir)
-        try:
-            for name, value in kept.values.items():
+        for name, value in list(kept.values.items()):
+            try:
                 _checked(name, value)
+            except PubSubError as error:
+                log.warning("ignoring the stored setting `%s`: %s", name, error)
+                del kept.values[name]
+        try:
             _thresholds(kept)
         except PubSubError as error:
             log.warning("ignoring the stored `tune set` settings: %s", error)

@@ -71,6 +71,7 @@ class TunerState:
     paused_until_s: float = 0.0
     heard_at_s: float = 0.0
     grouping_since_s: float | None = None
+    builds_failed: int = 0
     history: list[dict[str, Any]] = field(default_factory=list)
     summary: dict[str, Any] = field(default_factory=dict)
     constants: dict[str, float] = field(default_factory=dict)
@@ -147,6 +148,7 @@ class TunerState:
         else:
             self._pause(now_s)
         self.building = None
+        self.builds_failed += 1
         record = {"generation": message.generation, "error": message.error}
         self.history = [*self.history[1 - HISTORY_LENGTH :], record]
 
@@ -164,6 +166,7 @@ class TunerState:
         """Rebuild, with backoff, a generation that a worker could not map."""
         self._pause(now_s)
         self.policy.asked = True
+        self.builds_failed += 1
         record = {"generation": generation, "error": error}
         self.history = [*self.history[1 - HISTORY_LENGTH :], record]
 
@@ -187,6 +190,7 @@ class TunerState:
             self._pause(now_s)
             if self.building.epoch:
                 self._pause_epochs(now_s)
+            self.builds_failed += 1
             # Remove any partially written segment.
             unlink_segment(str(SegmentName(self.owner, "layout", self.building.generation)))
             for kind in ("catalogue", "moved"):

@@ -67,7 +67,7 @@ def write(path: Path, snapshot: Snapshot) -> None:
     try:
         path = Path(os.path.realpath(path))  # replace the target of a link, not the link
         check_backup_path(path)
-        with PackedWriter(path, BACKUP_KIND, concurrent=True) as file:
+        with PackedWriter(path, BACKUP_KIND, concurrent=True, mode=0o600) as file:
             write_groups(file, groups)
             file.finish(facts)
     except OSError as error:

@@ -32,6 +32,8 @@ from pubsub_cluster.system.fault_points import fault_point
 MAGIC = b"PSCPACK\n"
 END_MAGIC = b"PSCDONE\n"
 PACKED_FORMAT = 1
+CONTENT_VERSIONS = {"backup": 1, "snapshot": 1, "layout": 1, "changes": 1}
+"""By kind; 1 where none is given. Raise one when older code would misread the contents."""
 ALIGN_BYTES = 64
 PART_SUFFIX = ".part"
 STEP_SIZE_BYTES = 1 << 20
@@ -52,10 +54,14 @@ class PackedWriter:
     kind : str
         Content type, checked when the file is opened.
     concurrent : bool
-        Others may write the same path meanwhile: use a temporary name that no one else has.
+        Others may write to the same folder: use a temporary name that no one else has.
+    mode : int
+        Permissions, before the umask.
     """
 
-    def __init__(self, path: Path, kind: str, concurrent: bool = False) -> None:
+    def __init__(self, path: Path, kind: str, concurrent: bool = False, mode: int = 0o666) -> None:
+        self._mode = mode
+        self._flags = os.O_RDWR | os.O_CREAT | (os.O_EXCL if concurrent else os.O_TRUNC)
         self._path = path
         unique = f".{os.urandom(6).hex()}" if concurrent else ""
         self._part = path.with_name(path.name + unique + PART_SUFFIX)
@@ -65,7 +71,11 @@ class PackedWriter:
         self._file: BinaryIO
 
     def __enter__(self) -> PackedWriter:
-        descriptor = os.open(self._part, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        try:
+            descriptor = os.open(self._part, self._flags, self._mode)
+        except OSError as error:
+            error.filename = str(self._path)  # the name that the user knows
+            raise
         self._file = os.fdopen(descriptor, "wb")
         self._file.write(_HEAD.pack(MAGIC, PACKED_FORMAT))
         return self
@@ -102,7 +112,10 @@ class PackedWriter:
     def finish(self, facts: dict[str, Any]) -> int:
         """Write the table of contents with `facts`, rename the file into place and return its size."""
         start = self._file.tell()
-        contents = orjson.dumps({"kind": self._kind, "facts": facts, "sections": self._sections})
+        version = CONTENT_VERSIONS.get(self._kind, 1)
+        contents = orjson.dumps(
+            {"kind": self._kind, "version": version, "facts": facts, "sections": self._sections}
+        )
         self._file.write(contents)
         crc = zlib.crc32(contents)
         self._file.write(_TAIL.pack(start, len(contents), crc, PACKED_FORMAT, END_MAGIC))
@@ -207,7 +220,8 @@ def opened(path: Path, kind: str) -> Iterator[PackedFile]:
 
 def _contents(path: Path, data: memoryview, kind: str) -> dict[str, Any]:
     if len(data) < _HEAD.size or data[:8] != MAGIC:
-        raise _refused(path, "its file type is not recognised", bytes(data[:8]).hex(), MAGIC.hex())
+        # Quote nothing: the caller may not be allowed to read this file.
+        raise _refused(path, "its file type is not recognised", None)
     _, found_format = _HEAD.unpack(data[: _HEAD.size])
     if found_format != PACKED_FORMAT:
         raise _refused(path, "it has an unsupported format version", found_format, PACKED_FORMAT)
@@ -223,6 +237,9 @@ def _contents(path: Path, data: memoryview, kind: str) -> dict[str, Any]:
     contents: dict[str, Any] = orjson.loads(bytes(body))
     if contents["kind"] != kind:
         raise _refused(path, "it contains the wrong kind of data", contents["kind"], kind)
+    version, newest = contents.get("version", 1), CONTENT_VERSIONS.get(kind, 1)
+    if version > newest:
+        raise _refused(path, "a newer version of pubsub-cluster wrote it", version, newest)
     return contents
 
 

@@ -1,4 +1,4 @@
-"""Segment names, ownership and clean-up of orphaned segments.
+"""Segment names and ownership; `lease` cleans up orphaned segments.
 
 Pids are reused, so an owner is a pid plus its start time (``/proc/<pid>/stat``, field 22). The pair is unique
 until reboot, which also clears ``/dev/shm``. Zombies count as dead. Segments are named
@@ -133,19 +133,3 @@ def list_segments(cluster_id: str | None = None) -> list[str]:
         except FileNotFoundError:
             continue
     return sorted(names)
-
-
-@fault_point("segment.sweep")
-def sweep_dead(cluster_id: str | None = None) -> list[str]:
-    """Unlink this user's segments whose owner is dead; return their names.
-
-    An owner is its pid and its start time, so a pid in use again does not protect a leftover, and a segment
-    whose owner lives is never touched. (Owners of another pid namespace look dead: containers that share
-    ``/dev/shm`` must share pids as well.)
-    """
-    swept = []
-    for name in list_segments(cluster_id):
-        parts = parse_name(name)
-        if parts is not None and not owner_is_alive(parts.owner) and unlink_segment(name):
-            swept.append(name)
-    return swept

@@ -40,7 +40,6 @@ from pubsub_cluster.shm.segments.owner import (
     free_shared_bytes,
     list_segments,
     parse_name,
-    sweep_dead,
     unlink_segment,
 )
 
@@ -54,7 +53,6 @@ __all__ = [
     "free_shared_bytes",
     "list_segments",
     "parse_name",
-    "sweep_dead",
     "unlink_segment",
 ]
 

@@ -95,7 +95,8 @@ def test_numbers_that_contradict_each_other(given: tuple[int | None, int | None,
 def test_defaults_come_from_the_allowed_cpus(monkeypatch: pytest.MonkeyPatch) -> None:
     import os
 
-    for cpu_count, expected in ((1, (1, 1)), (2, (2, 1)), (5, (2, 2)), (8, (2, 4))):
+    monkeypatch.setattr("pubsub_cluster.system.cpus.cpu_quota", lambda: None)
+    for cpu_count, expected in ((384, (2, 128)), (1, (1, 1)), (2, (2, 1)), (5, (2, 2)), (8, (2, 4))):
         monkeypatch.setattr(os, "sched_getaffinity", lambda _, n=cpu_count: set(range(n)))
         assert shards_and_replicas(None, None, None) == expected
 

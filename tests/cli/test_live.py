@@ -214,6 +214,7 @@ def test_foreground_start_ends_with_ctrl_c(data_dir: Path) -> None:
 def test_refusal_to_start_is_the_same_in_the_background(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o755)
     os.chmod(data_dir, 0o755)
+    (data_dir / "file").touch()
     for detach in ([], ["--detach"]):
         done = run("start", *detach, "--data", str(data_dir))
         assert done.returncode == 1

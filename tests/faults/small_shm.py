@@ -15,7 +15,7 @@ from pathlib import Path
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.language.errors import PubSubError, StartError
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.shm.segments.owner import sweep_dead
+from pubsub_cluster.shm.segments.lease import sweep_dead
 
 SHM = Path("/dev/shm")
 MOST = 9_000

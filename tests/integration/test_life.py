@@ -187,6 +187,7 @@ def test_too_little_shared_memory_is_said_before_anything_starts(tmp_data_dir: P
 
 def test_a_directory_open_to_others_is_refused(tmp_data_dir: Path) -> None:
     tmp_data_dir.chmod(0o755)
+    (tmp_data_dir / "file").touch()
     with pytest.raises(StartError, match="mode"):
         Cluster(tmp_data_dir).start()
 

@@ -34,6 +34,7 @@ def test_a_new_directory_is_private_whatever_the_umask(tmp_path: Path) -> None:
 def test_an_open_directory_is_refused_with_the_command_that_closes_it(tmp_path: Path) -> None:
     target = tmp_path / "open"
     target.mkdir(mode=0o755)
+    (target / "file").touch()
     with pytest.raises(StartError, match="chmod 700") as caught:
         paths.ensure_private_dir(target)
     assert (caught.value.seen, caught.value.limit) == ("0755", "0700")
@@ -77,3 +78,11 @@ def test_a_long_data_directory_has_a_short_socket_path(tmp_path: Path) -> None:
 def test_a_socket_name_that_cannot_fit_is_refused(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="too long"):
         paths.socket_path(tmp_path, "n" * 120)
+
+
+def test_an_empty_directory_is_made_private_unless_it_is_sticky(tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    assert paths.ensure_private_dir(tmp_path).stat().st_mode & 0o777 == 0o700
+    tmp_path.chmod(0o1777)
+    with pytest.raises(StartError, match="private directory"):
+        paths.ensure_private_dir(tmp_path)

@@ -32,6 +32,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_entries import (
 from pubsub_cluster.coordinator.delivery.durable.receivers import StoredReceiver
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -68,6 +69,7 @@ _MOVE = "UPDATE receivers SET acked = ?, head = ?, dropped = ? WHERE receiver = 
 _REMOVE, _FINISH = "DELETE FROM receivers WHERE receiver = ?", "DELETE FROM records WHERE record = ?"
 _LIST = "SELECT record, publisher, batch_id, length(body), shares FROM records ORDER BY record"
 _READ = "SELECT publisher, batch_id, shares, body, crc FROM records WHERE record = ?"
+_COMMIT = "SELECT value FROM meta WHERE key = 'commit'"
 _LAST = "SELECT seq FROM sqlite_sequence WHERE name = 'receivers'"
 
 
@@ -110,6 +112,25 @@ class JobResult(NamedTuple):
     found: dict[int, OpenRecord | None] | None = None
 
 
+def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
+    """Return the outbox's file, unchanged; raise `StoreError` if it has another format or lost commits."""
+    file = SqliteFile(data_dir / OUTBOX_FILE, durability, "outbox of durable receivers")
+    file.check_format([OUTBOX_FORMAT])
+    if file.path.exists() and (data_dir / MARKS_FILE).exists():
+        marks, last = Watermarks(data_dir), int(file.peek(_COMMIT) or 0)
+        if last < marks.outbox_commit:
+            file.report_loss(
+                StoreError(
+                    "the outbox of durable receivers ends before its last commit",
+                    seen=f"commit {last} ({file.path})",
+                    limit=f"commit {marks.outbox_commit}",
+                    remedy=f"Put back {file.path}-wal. To continue without the missing receivers and "
+                    f"notifications, remove {marks.path}.",
+                )
+            )
+    return file
+
+
 class OutboxStore:
     """The outbox of one data directory.
 
@@ -118,6 +139,8 @@ class OutboxStore:
     data_dir : Path
     durability : str
         ``full`` or ``normal``, as for the change log.
+    after_crash : bool
+        The previous run did not stop cleanly.
 
     Attributes
     ----------
@@ -127,12 +150,14 @@ class OutboxStore:
     Raises
     ------
     StoreError
-        The file cannot be opened, is damaged, or has an unsupported format.
+        The file cannot be opened, is damaged, has an unsupported format, or has lost commits.
     """
 
-    def __init__(self, data_dir: Path, durability: str) -> None:
+    def __init__(self, data_dir: Path, durability: str, after_crash: bool = False) -> None:
         self.path = data_dir / OUTBOX_FILE
-        self._file = SqliteFile(self.path, durability, "outbox of durable receivers")
+        self._file = check_outbox(data_dir, durability)
+        self._marks = Watermarks(data_dir)
+        self._warn_of_missing_files(after_crash)
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         self.free_pages = 0
@@ -140,19 +165,26 @@ class OutboxStore:
             connection.executescript(_TABLES)
             with connection:
                 connection.execute("INSERT OR IGNORE INTO meta VALUES ('format', ?)", (OUTBOX_FORMAT,))
-            (found,) = connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone()
-            if found != OUTBOX_FORMAT:
-                raise StoreError(
-                    "the outbox of durable receivers has an unsupported format",
-                    seen=found,
-                    limit=OUTBOX_FORMAT,
-                    remedy="Start the version of pubsub-cluster that wrote this data directory.",
-                )
+                connection.execute("INSERT OR IGNORE INTO meta VALUES ('commit', 1)")
+            self._marks.outbox_commit = int(connection.execute(_COMMIT).fetchone()[0])
             _let_it_shrink(connection)
         self._file.opened()
         self._thread: CommitThread[Job, JobResult] = CommitThread(
             "records for durable receivers", QUEUED_JOBS_MAX, self._do, self._disconnect
         )
+
+    def _warn_of_missing_files(self, after_crash: bool) -> None:
+        if not self.path.exists():
+            if self._marks.outbox_commit:
+                log.warning("%s is missing: any durable receivers and their queues are lost", self.path)
+            self._marks.outbox_commit = 0
+        elif after_crash and not self._marks.outbox_commit and not self._file.has_wal():
+            # Without a watermark, a lost WAL looks like an outbox that the last run never used.
+            log.warning(
+                "the last run crashed and %s-wal is missing: if it had durable receivers, they or their "
+                "notifications may be lost",
+                self.path,
+            )
 
     @property
     def wake_fd(self) -> int:
@@ -216,7 +248,9 @@ class OutboxStore:
             try:
                 with self._file.explained("written"):
                     self._file.check()
-                    _write(self._own_connection(), records, others)
+                    commit = self._marks.outbox_commit + 1
+                    _write(self._own_connection(), records, others, commit)
+                self._marks.outbox_commit = commit
             except StoreError as refused:
                 error = refused
             except Exception as defect:  # fail the jobs but keep the thread alive
@@ -283,8 +317,10 @@ def _write(
     connection: sqlite3.Connection,
     records: list[StoredRecord],
     others: list[AddReceiver | RemoveReceiver | Settled],
+    commit: int,
 ) -> None:
     with connection:
+        connection.execute("UPDATE meta SET value = ? WHERE key = 'commit'", (commit,))
         rows = [(r.number, r.publisher, r.batch_id, r.crc, r.shares, r.body) for r in records]
         connection.executemany(_KEEP, rows)
         for job in others:

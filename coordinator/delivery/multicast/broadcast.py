@@ -52,7 +52,11 @@ class Broadcast:
         self.socket.setsockopt(zmq.LINGER, 0)
         self.socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         self.socket.setsockopt(zmq.MAXMSGSIZE, SUBSCRIPTION_SIZE_BYTES_MAX)
-        bind(self.socket, endpoints)
+        try:
+            bind(self.socket, endpoints)
+        except BaseException:
+            self.close()
+            raise
         self.endpoint = endpoints[0]
         self._whole: set[bytes] = set()  # whole topics with subscribers
         self._due: dict[tuple[int, int], None] = {}  # groups that are to be woken

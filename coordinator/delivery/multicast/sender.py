@@ -6,6 +6,7 @@ opened on first use. A multicast message is called a *record*, as on the wire.
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
@@ -32,12 +33,13 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.protocol.messages import Buffer, invite_frames
 from pubsub_cluster.protocol.multicast import LIFE_SIZE_BYTES, Columns, encode_record
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 Bools = npt.NDArray[np.bool_]
+log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class GroupLocator(Protocol):
@@ -75,6 +77,7 @@ class Multicast:
         self._send = send
         self._open_broadcast = open_broadcast
         self.broadcast: Broadcast | None = None
+        self._unavailable: str | None = None
         self._life = os.urandom(LIFE_SIZE_BYTES)
         self.membership = Membership(self._life)
         self.rule = MulticastRule()
@@ -85,17 +88,18 @@ class Multicast:
         self._least: tuple[tuple[int, MulticastRule], float] = (-1, self.rule), 1.0
 
     def listens(self, identity: bytes, number: int, now_s: float) -> dict[str, Any] | None:
-        """Register a multicast listener; return its connection details, or None if disabled.
-
-        Raises
-        ------
-        SegmentError
-            The ring cannot be allocated.
-        """
+        """Register a multicast listener; return its connection details, or None if it gets unicast."""
         if self._open_broadcast is None:
             return None
         if self.broadcast is None:
-            self.broadcast = self._open_broadcast(self._life)
+            try:
+                self.broadcast = self._open_broadcast(self._life)
+            except (SegmentError, StartError) as error:  # the next listener tries again
+                if self._unavailable is None:
+                    log.warning("multicast is unavailable, so listeners get unicast: %s", error)
+                self._unavailable = error.condition
+                return None
+            self._unavailable = None
         self.membership.listens(identity, number, now_s)
         facts = {"endpoint": self.broadcast.endpoint, "topics": self._life.hex()}
         return {**facts, "ring": self.broadcast.ring.facts}
@@ -210,6 +214,7 @@ class Multicast:
             "joined": int(self.members.size[EVERYBODY]),
             **self.tally.to_json(),
             "messages": 0 if broadcast is None else broadcast.message_count,
+            "unavailable": self._unavailable,
         }
 
     def flush(self) -> None:

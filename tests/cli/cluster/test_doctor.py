@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
+import socket
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +13,7 @@ from click.testing import CliRunner
 
 from pubsub_cluster.cli.cluster import doctor_checks as checks
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.coordinator.config import ClusterConfig
 
 
 def test_doctor_lists_every_check(tmp_path: Path) -> None:
@@ -20,8 +21,8 @@ def test_doctor_lists_every_check(tmp_path: Path) -> None:
     body = json.loads(result.stdout)
     names = [finding["name"] for finding in body["findings"]]
     assert names == [
-        "python", "packages", "shared memory", "cpus", "pinning", "kernel cache", "data directory",
-        "open files", "demo", "java",
+        "python", "packages", "sqlite", "shared memory", "cpus", "pinning", "kernel cache", "data directory",
+        "open files", "demo", "java", "child processes", "stored data",
     ]  # fmt: skip
     assert {finding["state"] for finding in body["findings"]} <= {"ok", "warning", "missing"}
     assert all(finding["remedy"] for finding in body["findings"] if finding["state"] != "ok")
@@ -47,40 +48,42 @@ def test_missing_required_things_fail(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("free_bytes", "state"), [(1 << 20, "missing"), (512 << 20, "warning"), (4 << 30, "ok")]
+    ("free_bytes", "state"),
+    [(1 << 20, "missing"), (64 << 20, "warning"), (512 << 20, "warning"), (4 << 30, "ok")],
 )
 def test_shared_memory_by_free_room(
     free_bytes: int, state: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     room = SimpleNamespace(f_frsize=1, f_blocks=8 << 30, f_bavail=free_bytes)
     monkeypatch.setattr(os, "statvfs", lambda _: room)
-    assert checks.check_shared_memory(tmp_path).state == state
+    monkeypatch.setattr("pubsub_cluster.shm.segments.lease.abandoned_bytes", lambda: 0)
+    assert checks.check_shared_memory(ClusterConfig(tmp_path), tmp_path).state == state
     assert list(tmp_path.iterdir()) == []
 
 
 def test_shared_memory_that_is_not_there(tmp_path: Path) -> None:
-    finding = checks.check_shared_memory(tmp_path / "no")
+    finding = checks.check_shared_memory(ClusterConfig(tmp_path), tmp_path / "no")
     assert (finding.state, finding.required) == ("missing", True)
 
 
-@pytest.mark.parametrize(
-    ("write", "expected"),
-    [
-        (lambda folder: (folder / "cpu.max").write_text("150000 100000\n"), 1.5),
-        (lambda folder: (folder / "cpu.max").write_text("max 100000\n"), None),
-        (lambda folder: None, None),
-    ],
-)
-def test_cpu_quota(write: Callable[[Path], object], expected: float | None, tmp_path: Path) -> None:
-    write(tmp_path)
-    assert checks.cgroup_cpus(tmp_path) == expected
+def test_a_user_without_a_home_needs_only_a_data_directory(tmp_path, monkeypatch):
+    for name in ("HOME", "PUBSUB_CLUSTER_DATA"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    refused = CliRunner().invoke(cli, ["doctor"])
+    assert refused.exit_code == 1 and "--data" in refused.stdout
+    assert CliRunner().invoke(cli, ["doctor", "--data", str(tmp_path / "data")]).exit_code == 0
 
 
-def test_cpu_quota_of_the_first_cgroups(tmp_path: Path) -> None:
-    (tmp_path / "cpu").mkdir()
-    (tmp_path / "cpu" / "cpu.cfs_quota_us").write_text("200000")
-    (tmp_path / "cpu" / "cpu.cfs_period_us").write_text("100000")
-    assert checks.cgroup_cpus(tmp_path) == 2.0
+def test_the_configured_port_and_stored_data_are_checked(tmp_data_dir, tmp_path):
+    (tmp_data_dir / "settings.json").write_text('{"format": 2}')
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        config = tmp_path / "cluster.toml"
+        config.write_text(f'data_dir = "{tmp_data_dir}"\nlisten = "tcp://127.0.0.1:{busy.getsockname()[1]}"')
+        result = CliRunner().invoke(cli, ["doctor", "--json", "--config", str(config)])
+    states = {one["name"]: one["state"] for one in json.loads(result.stdout)["findings"]}
+    assert (result.exit_code, states["ports"], states["stored data"]) == (1, "missing", "missing")
 
 
 def test_data_directory(tmp_path: Path) -> None:
@@ -96,6 +99,8 @@ def test_data_directory(tmp_path: Path) -> None:
     shared = tmp_path / "open"
     shared.mkdir()
     shared.chmod(0o755)
+    assert checks.check_data_dir(shared).state == "ok"
+    (shared / "file").touch()
     finding = checks.check_data_dir(shared)
     assert (finding.state, finding.required) == ("missing", True)
     assert "chmod 700" in finding.remedy

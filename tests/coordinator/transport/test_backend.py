@@ -36,7 +36,7 @@ def test_a_child_that_cannot_be_started_is_tried_again(
     with monkeypatch.context() as patch:
         patch.setattr(child_process.subprocess, "Popen", refuses if call == "fork" else Process)
         if call == "pidfd":
-            patch.setattr(os, "pidfd_open", refuses)
+            patch.setattr(os, "pidfd_open", refuses, raising=False)
         assert list(backend.spawn_due(1.0)) == []
         assert "worker 0 cannot be started: Resource temporarily unavailable" in caplog.text
         assert list(backend.spawn_due(1.0)) == []
@@ -69,6 +69,7 @@ def test_each_worker_has_a_processor_of_its_own_and_more_have_none(
             super().__init__()
 
     monkeypatch.setattr(child_process.subprocess, "Popen", Recorded)
+    monkeypatch.setattr("pubsub_cluster.system.cpus.CLAIM_PREFIX", f"test-{os.getpid()}")
     backend = Backend(f"ipc://{tmp_path}/workers.sock", [4, 7])
     for worker_idx, place in ((5, 0), (2, 1), (3, 2)):
         backend.spawn(worker_idx, 1.0, place=place)

@@ -179,3 +179,9 @@ def test_a_start_goes_on_without_settings_that_it_does_not_understand(tmp_path: 
     parts = Parts(tmp_path)
     assert parts.knobs.status()["set"] == [] and not parts.knobs.status()["frozen"]
     assert (tmp_path / SETTINGS_FILE).read_bytes() == content
+
+
+def test_unknown_keys_do_not_drop_the_known_settings(tmp_path: Path, caplog) -> None:
+    (tmp_path / SETTINGS_FILE).write_text('{"values": {"rp_min": 10, "later": 1}, "new": 1}')
+    assert Parts(tmp_path).knobs.status()["set"] == ["rp_min"]
+    assert "`later`" in caplog.text and "'new'" in caplog.text

@@ -18,6 +18,7 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.shm.segments.lease import sweep_dead
 from pubsub_cluster.shm.segments.owner import owner_is_alive, process_start_ticks
 from pubsub_cluster.shm.segments.segment import (
     Owner,
@@ -27,7 +28,6 @@ from pubsub_cluster.shm.segments.segment import (
     current_owner,
     list_segments,
     parse_name,
-    sweep_dead,
     unlink_segment,
 )
 
