@@ -22,6 +22,13 @@ _LINES = NDJSON._replace(read=Source.line_blocks)
 _WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
 
 
+class LineReader(Reader):
+    """Reads any text as plain lines, such as a list of ids."""
+
+    def _text_format(self, source: Source) -> Format:
+        return _LINES
+
+
 class SubscriptionReader(Reader):
     """Reads subscriptions as `Client.subscribe_many` takes them. The parameters are those of `Reader`."""
 
@@ -64,7 +71,8 @@ class SubscriptionReader(Reader):
             raise UnsupportedFormatError(
                 "a Sigma rule", "Name the file *.yml, and load it with --format sigma."
             )
-        refuse_markup(head)
+        if not head.startswith(b"--"):  # a comment, not YAML
+            refuse_markup(head)
         try:
             dialect = dialect_of(source)
         except EventError:
@@ -86,12 +94,9 @@ def _row_item(line: bytes) -> bytes:
     item: dict[str, Any] = {}
     extra = {}
     for name, cell in (parse_line(line) or {}).items():
-        key, value = name.lower(), cell.strip() if isinstance(cell, str) else cell
+        key, value = re.sub("[ -]", "_", name.lower()), cell.strip() if isinstance(cell, str) else cell
         if key not in ITEM_KEYS:
-            if (spelled := re.sub("[ -]", "_", key)) in ITEM_KEYS:
-                item[spelled] = value
-            else:
-                extra[name] = value
+            extra[name] = value
         elif key in ("expr", "metadata") and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
         elif value != "":

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
-from pubsub_cluster.readers.log_files import UNREADABLE
+from pubsub_cluster.readers.containers import UNREADABLE
 
 SUFFIXES = frozenset({".yml", ".yaml"})
 FILE_SIZE_BYTES_MAX = 4 << 20

@@ -1,4 +1,4 @@
-"""``load``: bulk-load subscriptions from a file, one per line.
+"""``load``: bulk-load subscriptions from files.
 
 A line that cannot be parsed, or that the cluster refuses, is skipped and reported by number. The file is
 streamed, so it may be larger than memory.
@@ -10,29 +10,27 @@ import contextlib
 import gc
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
-from pubsub_cluster.cli.lines import read_lines, size_bytes_of
+from pubsub_cluster.cli.inputs import print_note, schema_in, schema_option, subscription_options
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.language.errors import (
-    EventError,
-    ExpressionError,
     PubSubError,
-    WindowError,
 )
-from pubsub_cluster.protocol.subscription_lines import read_item
 
 if TYPE_CHECKING:
-    from pubsub_cluster.client import Client
+    from pubsub_cluster.client import Client, Subscription
+    from pubsub_cluster.language.schema import Schema
+    from pubsub_cluster.readers import BadLine, Block, ReadOptions, SubscriptionReader
 
 RESULTS_PER_CHUNK = 20_000
 GC_THRESHOLD = 100_000
@@ -48,93 +46,70 @@ class LoadTotals:
     line_number: int = 0
     replaced_count: int = 0
     refused_count: int = 0
-    errors: list[tuple[int, PubSubError]] = field(default_factory=list)
+    errors: list[BadLine] = field(default_factory=list)
 
-    def refuse(self, line_number: int, error: PubSubError) -> None:
-        """Count a bad line; keep at most `ERRORS_KEPT_MAX` errors."""
+    def refuse(self, bad: BadLine) -> None:
+        """Count a bad line or file; keep at most `ERRORS_KEPT_MAX` errors."""
         self.refused_count += 1
         if len(self.errors) < ERRORS_KEPT_MAX:
-            self.errors.append((line_number, error))
+            self.errors.append(bad)
 
 
-def load_lines(
+def load_items(
     client: Client,
-    lines: Iterable[bytes],
-    owner: str | None,
-    on_chunk: Callable[[int, LoadTotals], None],
+    reader: SubscriptionReader,
+    tally: LoadTotals,
+    on_chunk: Callable[[int], None],
+    owner: str | None = None,
     replace: bool = False,
-    tally: LoadTotals | None = None,
-) -> LoadTotals:
-    """Subscribe every line, calling ``on_chunk(bytes_read, tally)`` after each chunk.
+) -> None:
+    """Subscribe all that `reader` yields, calling ``on_chunk(bytes_read)`` after each chunk.
 
-    With `replace`, a line whose id exists updates that subscription. Pass a `tally` to keep the partial
-    counts if this raises.
+    With `replace`, an item whose id exists updates that subscription. `tally` is valid even if this raises.
     """
-    tally = tally or LoadTotals()
-    reading = _ItemReader(lines, owner, tally, keeps_items=replace)
+    from pubsub_cluster.readers import BadLine
+
+    in_flight: deque[tuple[Block, int, dict[str, Any]]] = deque()
+
+    def items() -> Iterator[dict[str, Any]]:
+        for entry in reader.items(owner, as_it_is=not isinstance(client, _DryRun)):
+            in_flight.append(entry)
+            yield entry[2]
+
     # Reading overlaps with the requests in flight, also across chunks.
-    coming = client.subscribe_stream(reading.items(), retained=0)
+    coming = client.subscribe_stream(items(), retained=0)
+    last_block = None
     while results := list(islice(coming, RESULTS_PER_CHUNK)):
-        numbers, items = reading.take(len(results))
+        entries = [in_flight.popleft() for _ in results]
         if replace:
-            tally.replaced_count += replace_existing(client, items, results)
-        for number, result in zip(numbers, results, strict=True):
+            tally.replaced_count += replace_existing(client, [item for _, _, item in entries], results)
+        size_bytes = 0
+        for (block, number, _), result in zip(entries, results, strict=True):
+            if block is not last_block:
+                last_block, size_bytes = block, size_bytes + block.stored_bytes
             if isinstance(result, PubSubError):
-                tally.refuse(number, result)
+                tally.refuse(BadLine(block.file, number, result, block.path))
             else:
                 tally.loaded_count += 1
-        tally.line_number = numbers[-1]
-        on_chunk(reading.take_size_bytes(), tally)
-    on_chunk(reading.take_size_bytes(), tally)
-    tally.errors.sort(key=lambda entry: entry[0])
-    return tally
+        tally.line_number = entries[-1][1]
+        on_chunk(size_bytes)
+    tally.errors.sort(key=lambda bad: (bad.path, bad.line == 0, bad.line))
 
 
-class _ItemReader:
-    """Parses lines lazily and remembers the line numbers of the items in flight."""
+class _DryRun:
+    """Takes a client's place with an embedded engine, which checks subscriptions as a cluster does."""
 
-    def __init__(
-        self, lines: Iterable[bytes], owner: str | None, tally: LoadTotals, keeps_items: bool
-    ) -> None:
-        self._lines = lines
-        self._owner = owner
-        self._tally = tally
-        self._keeps_items = keeps_items
-        self._numbers: deque[int] = deque()
-        self._items: deque[dict[str, Any]] = deque()
-        self._size_bytes = 0
+    def __init__(self, schema: Schema) -> None:
+        from pubsub_cluster.embedded import Engine
 
-    def items(self) -> Iterator[dict[str, Any]]:
-        """Yield the items of valid lines. A read error counts as a bad line and ends the input."""
-        number = 0
-        try:
-            for number, line in enumerate(self._lines, start=1):
-                self._size_bytes += len(line)
-                try:
-                    item = read_item(line, self._owner, as_it_is=True)
-                except (ExpressionError, WindowError) as error:
-                    self._tally.refuse(number, error)
-                    continue
-                if item is not None:
-                    self._numbers.append(number)
-                    if self._keeps_items:
-                        self._items.append(item)
-                    yield item
-        except EventError as error:
-            self._tally.refuse(number + 1, error)
+        self._engine = Engine(schema=schema, sampling=False)
+        self.update_many = self._engine.update_many
 
-    def take(self, count: int) -> tuple[list[int], list[dict[str, Any]]]:
-        """Return the numbers of the next lines, and their items if those are kept."""
-        kept = count if self._keeps_items else 0
-        return (
-            [self._numbers.popleft() for _ in range(count)],
-            [self._items.popleft() for _ in range(kept)],
-        )
-
-    def take_size_bytes(self) -> int:
-        """Return the bytes of the lines that were read since the last time."""
-        size_bytes, self._size_bytes = self._size_bytes, 0
-        return size_bytes
+    def subscribe_stream(
+        self, items: Iterator[dict[str, Any]], retained: int
+    ) -> Iterator[Subscription | PubSubError]:
+        while some := list(islice(items, RESULTS_PER_CHUNK)):
+            yield from self._engine.subscribe_many(some)
 
 
 @click.command()
@@ -145,13 +120,11 @@ class _ItemReader:
     type=click.Choice(["lines", "sigma"]),
     default="lines",
     show_default=True,
-    help="Input format: one subscription per line, or Sigma rules.",
+    help="Subscriptions in any file format (lines), or Sigma rules.",
 )
 @click.option("--owner", help="Owner for rules, and for lines that specify none.")
 @click.option("--replace", is_flag=True, help="Update a subscription whose id exists; it keeps its owner.")
-@click.option(
-    "--dry-run", is_flag=True, help="Sigma: report on every rule without loading it; needs no cluster."
-)
+@click.option("--dry-run", is_flag=True, help="Check the files without loading them; needs no cluster.")
 @click.option(
     "--logsources",
     "logsources_file",
@@ -165,6 +138,8 @@ class _ItemReader:
     metavar="EVENTS",
     help="Log file or folder to sample for the cost estimates of --dry-run; repeatable.",
 )
+@schema_option
+@subscription_options
 @cluster_options
 @json_option
 def load(
@@ -176,13 +151,16 @@ def load(
     dry_run: bool,
     logsources_file: Path | None,
     sample_paths: tuple[str, ...],
+    schema_file: Path | None,
+    read_options: ReadOptions,
     as_json: bool,
 ) -> None:
     """Load subscriptions or Sigma rules from files.
 
-    PATH is a plain or gzip file with one subscription per line (- is standard input). A line is either a
-    bare expression, in text or JSON form, or an object with "expr" and optionally "id", "owner", "metadata"
-    (an object), "valid_from" and "valid_until" (RFC 3339 or microseconds since the epoch). Bad lines are
+    PATH is a file, archive or folder (- is standard input) with one subscription per line, JSON documents,
+    or a CSV or Parquet table. A subscription is either a bare expression, in text or JSON form, or an object
+    or row with "expr" and optionally "id", "owner", "metadata" (an object), "valid_from" and "valid_until"
+    (a date, RFC 3339 or microseconds since the epoch). Lines that start with # are comments. Bad lines are
     skipped and reported by number, and the exit code is then 1.
 
     With --format sigma, each PATH is a rule file, folder or zip archive. The rule's id becomes the
@@ -201,6 +179,8 @@ def load(
       {"attr": "dest", "op": "in", "value": ["LAX", "SFO"]}
       carrier = "UA" AND NOT dest = "ORD"
     """
+    if schema_file is not None and (not dry_run or file_format == "sigma"):
+        raise click.UsageError("--schema is for a --dry-run of subscriptions; a cluster has its own.")
     if file_format == "sigma":
         from pubsub_cluster.cli.data.load_sigma import load_into, read_rules, show_rules
 
@@ -212,43 +192,46 @@ def load(
         else:
             load_into(connect, found, owner, replace, as_json)
         return
-    if dry_run or logsources_file is not None or sample_paths:
-        raise click.UsageError("--dry-run, --sample and --logsources require --format sigma.")
-    if len(paths) > 1:
-        raise click.UsageError("load one file at a time (only --format sigma accepts several paths).")
-    try:
-        opened: Any = click.open_file(paths[0], "rb")
-    except OSError as error:
-        raise click.UsageError(f"cannot read {paths[0]}: {error.strerror}") from None
-    with opened as file:
-        _load_file(connect, file, owner, replace, as_json)
+    if logsources_file is not None or sample_paths:
+        raise click.UsageError("--sample and --logsources require --format sigma.")
+    for path in paths:
+        if path != "-" and not Path(path).exists():
+            raise click.UsageError(f"cannot read {path}: No such file or directory")
+    from pubsub_cluster.readers import SubscriptionReader
 
-
-def _load_file(
-    connect: Callable[[], Client], file: BinaryIO, owner: str | None, replace: bool, as_json: bool
-) -> None:
     begin, tally = time.monotonic(), LoadTotals()
-    with (
-        connect() as client,
-        _report_partial_load(tally),
-        Progress("Loading", size_bytes_of(file), "B") as bar,
-        _rare_collections(),
-    ):
-        load_lines(
-            client,
-            read_lines(file),
-            owner,
-            lambda size, tally: bar.advance(size, f"{tally.loaded_count:,} loaded"),
-            replace,
-            tally,
-        )
-    seconds = time.monotonic() - begin
+    reader = SubscriptionReader(paths, read_options, on_bad=tally.refuse, on_note=print_note)
+    with contextlib.ExitStack() as stack:
+        if dry_run:
+            client = cast("Client", _DryRun(schema_in(schema_file)))
+        else:
+            client = stack.enter_context(connect())
+            stack.enter_context(_report_partial_load(tally, reader))
+        with (
+            Progress("Checking" if dry_run else "Loading", reader.size_bytes(), "B") as bar,
+            _rare_collections(),
+        ):
+            load_items(
+                client,
+                reader,
+                tally,
+                lambda size: bar.advance(size, f"{tally.loaded_count:,} done"),
+                owner,
+                replace,
+            )
+    _print_totals(tally, time.monotonic() - begin, dry_run, as_json)
+    _report(tally, reader, "; the others are loaded" if tally.loaded_count and not dry_run else "")
+    if tally.refused_count:
+        raise SystemExit(EXIT_ERROR)
+
+
+def _print_totals(tally: LoadTotals, seconds: float, dry_run: bool, as_json: bool) -> None:
     rate = tally.loaded_count / seconds if seconds > 0 else 0.0
     if as_json:
-        errors = [{"line": number, "error": error.to_dict()} for number, error in tally.errors]
+        errors = [{"line": bad.line, "path": bad.path, "error": bad.error.to_dict()} for bad in tally.errors]
         emit_json(
             {
-                "loaded": tally.loaded_count,
+                "valid" if dry_run else "loaded": tally.loaded_count,
                 "replaced": tally.replaced_count,
                 "refused": tally.refused_count,
                 "seconds": round(seconds, 3),
@@ -256,22 +239,21 @@ def _load_file(
                 "errors": errors,
             }
         )
+    elif dry_run:
+        click.echo(f"{counted(tally.loaded_count, 'valid subscription')}; nothing was loaded.")
     else:
         replaced = f", {tally.replaced_count:,} of them replaced," if tally.replaced_count else ""
         loaded = counted(tally.loaded_count, "subscription")
         click.echo(f"Loaded {loaded}{replaced} in {seconds:.1f} s ({rate:,.0f} per second).")
-    _report(tally, "; the others are loaded")
-    if tally.refused_count:
-        raise SystemExit(EXIT_ERROR)
 
 
 @contextlib.contextmanager
-def _report_partial_load(tally: LoadTotals) -> Iterator[None]:
+def _report_partial_load(tally: LoadTotals, reader: SubscriptionReader) -> Iterator[None]:
     """Report the acknowledged progress if an error or Ctrl-C interrupts a load."""
     try:
         yield
     except (PubSubError, KeyboardInterrupt):
-        _report(tally, "")
+        _report(tally, reader, "")
         many = counted(tally.loaded_count, "subscription")
         note(
             f"Loaded {many} up to line {tally.line_number:,} before stopping; some later lines "
@@ -292,11 +274,12 @@ def _rare_collections() -> Iterator[None]:
         gc.set_threshold(*usual)
 
 
-def _report(tally: LoadTotals, others: str) -> None:
+def _report(tally: LoadTotals, reader: SubscriptionReader, others: str) -> None:
     """Print the refused lines, then a summary that ends with `others`."""
-    for number, error in tally.errors[:ERRORS_SHOWN_MAX]:
-        note(error_text(error, title=f"Line {number}"))
-    if tally.refused_count:
+    for bad in tally.errors[:ERRORS_SHOWN_MAX]:
+        is_plain = bad.line and reader.file_count == 1
+        note(error_text(bad.error, title=f"Line {bad.line}" if is_plain else bad.place))
+    if any(bad.line for bad in tally.errors):
         unseen = tally.refused_count - min(len(tally.errors), ERRORS_SHOWN_MAX)
         more = f" ({unseen:,} more not shown; --json lists them)" if unseen else ""
         note(f"Refused {counted(tally.refused_count, 'line')}{more}{others}.")

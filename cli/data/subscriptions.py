@@ -15,7 +15,7 @@ from pubsub_cluster.cli.common import (
     note,
     parse_expression,
 )
-from pubsub_cluster.cli.lines import read_lines
+from pubsub_cluster.cli.inputs import print_note
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.language.timestamps import parse_timestamp
@@ -182,25 +182,15 @@ def unsubscribe(
 
 
 def read_ids(file: BinaryIO) -> list[str]:
-    """Return the ids of a file, one a line, empty lines left out.
+    """Return the ids of a file, one per line, or raise `EventError` if it cannot be read to its end."""
+    from pubsub_cluster.readers.subscriptions import LineReader
 
-    Raises
-    ------
-    CallerError
-        A line is no text.
-    EventError
-        The file cannot be read to its end.
-    """
-    found = []
-    for number, line in enumerate(read_lines(file), start=1):
-        try:
-            found.append(line.rstrip(b"\r\n").decode())
-        except UnicodeDecodeError as error:
-            raise CallerError(
-                f"line {number} is not UTF-8: {error.reason} at byte {error.start}",
-                seen=repr(line[:40]),
-                remedy="Write one id per line in UTF-8; nothing was removed.",
-            ) from None
+    try:
+        blocks = LineReader(file, on_note=print_note).blocks()
+        found = [line.rstrip(b"\r").decode() for block in blocks for line in block.lines]
+    except CallerError as error:
+        error.remedy = "Write one id per line; nothing was removed."
+        raise
     return [name for name in found if name]
 
 

@@ -21,7 +21,7 @@ from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.naive import holds
-from pubsub_cluster.readers.log_files import LINE_SIZE_BYTES_MAX
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.rules import load_rules
 from tests.support.sigma_cases import RULE_ID, importer_says, load_text, loaded, refusal, rule_text

@@ -12,30 +12,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.cli.data.publish import read_batches
-from pubsub_cluster.cli.lines import read_lines, size_bytes_of
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.errors import EventError, PoisonBatchError
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
-from tests.cli.data.test_load import RecordingClient
+from tests.cli.data.test_load import RecordingClient, read_batches
 from tests.support.fake_cluster import FakeCluster, Frames
 
 MARK = b"\xef\xbb\xbf"
 PIPE_S_MAX = 30.0
-
-
-@pytest.mark.parametrize("begin", [b"", MARK])
-@pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_lines_are_those_of_a_plain_file(tmp_path: Path, begin: bytes, pack: type[bytes]) -> None:
-    path = tmp_path / "lines"
-    content = b"a\n\n" + MARK + b"b\r\nc"
-    path.write_bytes(pack(begin + content))
-    with path.open("rb") as file:
-        assert size_bytes_of(file) == (len(begin + content) if pack is bytes else None)
-        assert list(read_lines(file)) == [b"a\n", b"\n", MARK + b"b\r\n", b"c"]
-    path.write_bytes(begin)
-    with path.open("rb") as file:
-        assert list(read_lines(file)) == []
 
 
 def test_load_and_publish_read_packed_files_with_a_mark(
@@ -61,10 +45,10 @@ def test_a_torn_file_counts_up_to_there(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: client)
     result = CliRunner().invoke(cli, ["load", str(path)])
     assert result.exit_code == 1
-    assert f"Line {len(client.items) + 1}: the file cannot be read" in result.stderr
-    with path.open("rb") as file:
-        batches = read_batches(read_lines(file), len(client.items) + 1, 1 << 20)
-        assert len(next(batches).lines) == len(client.items) > 0
+    assert "x.gz: the file cannot be read" in result.stderr and len(client.items) == 50_000
+    with io.BytesIO(gzip.compress(b"{}\n" * 5)[:-8]) as file:
+        batches = read_batches(file, 10, 1 << 20)
+        assert next(batches)[1] == [1, 2, 3, 4, 5]
         with pytest.raises(EventError, match="cannot be read"):
             next(batches)
 
@@ -74,7 +58,7 @@ def test_what_comes_through_a_pipe_does_not_wait_for_a_full_batch() -> None:
     given_up = threading.Timer(PIPE_S_MAX, os.close, [write])
     given_up.start()
     with open(read, "rb") as file:
-        batches = read_batches(read_lines(file, with_pauses=True), 3, 1_000)
+        batches = read_batches(file, 3, 1_000)
         os.write(write, MARK + b'{"a": 1}\n\n{"a": 2}\n{"a"')
         assert next(batches) == (b'{"a": 1}\n{"a": 2}\n', [1, 3])
         os.write(write, b': 3}\n{"a": 4}\n{"a": 5}\n{"a": 6}\n\n')
@@ -121,11 +105,6 @@ def test_ids_to_remove_come_from_a_file(tmp_data_dir: Path) -> None:
         told = json.loads(result.stdout)
         assert (told["removed"], list(told["refused"])) == (["a", "b c", " d"], ["nö"])
         assert CliRunner().invoke(cli, command).exit_code == 2
-        result = CliRunner().invoke(cli, [*command, "--file", "-"], input=b"e\n\xff\n")
-        assert "Error: line 2 is not UTF-8" in result.stderr and "nothing was removed" in result.stderr
+        result = CliRunner().invoke(cli, [*command, "--file", "-"], input=gzip.compress(b"e\n")[:-8])
+        assert "cannot be read" in result.stderr and "nothing was removed" in result.stderr
         assert list(cluster.subscriptions) == ["e"]
-
-
-def test_a_stream_without_a_file_below_it_is_read_too() -> None:
-    assert size_bytes_of(io.BytesIO(b"a\n")) is None
-    assert list(read_lines(io.BytesIO(b"a\nb"), with_pauses=True)) == [b"a\n", b"b"]

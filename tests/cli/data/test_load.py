@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import io
 import json
 from collections.abc import Iterable, Iterator
@@ -14,9 +13,9 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.cli.data import load as load_module
+from pubsub_cluster.cli.data.batches import Batcher
 from pubsub_cluster.cli.data.listing import described
-from pubsub_cluster.cli.data.load import load_lines
-from pubsub_cluster.cli.data.publish import read_batches
+from pubsub_cluster.cli.data.load import LoadTotals, load_items
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Client, Subscription
 from pubsub_cluster.language.errors import (
@@ -26,6 +25,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
+from pubsub_cluster.readers import ReadOptions, SubscriptionReader
 from tests.protocol.test_subscription_lines import plainly
 from tests.support.fake_cluster import FakeCluster
 
@@ -69,15 +69,28 @@ class RecordingClient:
         return Subscription(item.get("id", "x"), 1, 1, False)
 
 
+def load_lines(
+    client: RecordingClient, lines: list[bytes], sizes: list[int], replace: bool = False
+) -> LoadTotals:
+    tally = LoadTotals()
+    reader = SubscriptionReader(io.BytesIO(b"".join(lines)), on_bad=tally.refuse)
+    load_items(cast(Client, client), reader, tally, sizes.append, replace=replace)
+    return tally
+
+
+def read_batches(file: Any, events_max: int, size_bytes_max: int) -> Iterator[tuple[Any, Any]]:
+    return ((each.data, each.lines) for each in Batcher(events_max, size_bytes_max).read(file, ReadOptions()))
+
+
 def test_bad_lines_cost_only_themselves(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "RESULTS_PER_CHUNK", 2)
     client = RecordingClient()
     lines = [b"a = 1\n", b'{"expr"\n', b"\n", b"bad\n", b"b = 2\n", b"{]"]
     sizes: list[int] = []
-    tally = load_lines(as_client(client), lines, None, lambda size, _: sizes.append(size))
+    tally = load_lines(client, lines, sizes)
     assert [item["expr"] for item in client.items] == ["a = 1", "bad", "b = 2"]
     assert (tally.loaded_count, tally.refused_count) == (2, 3)
-    assert [number for number, _ in tally.errors] == [2, 4, 6]
+    assert [bad.line for bad in tally.errors] == [2, 4, 6]
     assert sum(sizes) == sum(map(len, lines))
 
 
@@ -104,15 +117,15 @@ def test_load_as_json(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_batches_of_lines_keep_bad_ones_for_the_cluster() -> None:
     file = io.BytesIO(b'{"a": 1}\n\n{"a": \n{"a": 3}')
-    assert list(read_batches(file, 2, 1_000)) == [(b'{"a": 1}\n{"a": \n', [1, 3]), (b'{"a": 3}\n', [4])]
+    assert list(read_batches(file, 2, 1_000)) == [(b'{"a": 1}\n{"a":\n', [1, 3]), (b'{"a": 3}\n', [4])]
     assert list(read_batches(io.BytesIO(b"\n"), 2, 1_000)) == []
 
 
 def test_batches_of_an_array_keep_numbers_as_written() -> None:
     file = io.BytesIO(b'[{"a": 18446744073709551617},\n {"a": 1.50},\n {"b": [1, 2]}]')
     found = list(read_batches(file, 2, 1_000))
-    assert found == [(b'[{"a": 18446744073709551617},{"a": 1.50}]', []), (b'[{"b": [1, 2]}]', [])]
-    with pytest.raises(EventError, match="not a JSON array"):
+    assert found == [(b'{"a": 18446744073709551617}\n{"a": 1.50}\n', []), (b'{"b": [1, 2]}\n', [])]
+    with pytest.raises(EventError, match="not valid JSON at line 2"):
         list(read_batches(io.BytesIO(b'[{"a": 1},\n'), 2, 1_000))
 
 
@@ -139,11 +152,6 @@ def test_whatever_a_file_holds_fits_the_cluster_and_an_event_that_cannot_is_refu
     assert records[50].get("line") == (None if as_array else 51)
 
 
-def as_client(stand_in: RecordingClient) -> Client:
-    """Return a stand-in as the client that `load_lines` takes; it has the methods that are called."""
-    return cast(Client, stand_in)
-
-
 class KeepingClient(RecordingClient):
     """Knows ids; one that exists is refused, and may be updated."""
 
@@ -167,11 +175,11 @@ class KeepingClient(RecordingClient):
 def test_replace_updates_what_exists() -> None:
     client = KeepingClient()
     first = [b'{"id": "x", "expr": "a = 1", "owner": "ann"}\n', b'{"id": "y", "expr": "b = 1"}\n']
-    assert load_lines(as_client(client), first, None, lambda *_: None).loaded_count == 2
+    assert load_lines(client, first, []).loaded_count == 2
     again = [b'{"id": "x", "expr": "a = 2", "owner": "bob"}\n', b'{"id": "z", "expr": "c = 1"}\n']
-    refusing = load_lines(as_client(client), again[:1], None, lambda *_: None)
+    refusing = load_lines(client, again[:1], [])
     assert (refusing.loaded_count, refusing.refused_count) == (0, 1)
-    tally = load_lines(as_client(client), again, None, lambda *_: None, replace=True)
+    tally = load_lines(client, again, [], replace=True)
     assert (tally.loaded_count, tally.replaced_count, tally.refused_count) == (2, 1, 0)
     assert client.kept["x"] == {"id": "x", "expr": "a = 2", "owner": "ann"}
 
@@ -179,8 +187,8 @@ def test_replace_updates_what_exists() -> None:
 def test_a_later_line_replaces_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "RESULTS_PER_CHUNK", 2)
     client = KeepingClient()
-    lines = [b'{"id": "%c", "expr": "a = %d"}' % (b"xyz"[number % 3], number) for number in range(10)]
-    tally = load_lines(as_client(client), lines, None, lambda *_: None, replace=True)
+    lines = [b'{"id": "%c", "expr": "a = %d"}\n' % (b"xyz"[number % 3], number) for number in range(10)]
+    tally = load_lines(client, lines, [], replace=True)
     assert (tally.loaded_count, tally.replaced_count, tally.refused_count) == (10, 7, 0)
     assert {name: item["expr"] for name, item in client.kept.items()} == {
         "x": "a = 9",
@@ -202,7 +210,7 @@ def test_a_listing_asks_again_for_what_had_no_room_beside_the_others() -> None:
 
 
 def test_a_load_that_is_broken_off_says_how_far_it_came(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Bad lines are told too, and an error before the first answer is told as one that loaded nothing."""
     monkeypatch.setattr(load_module, "RESULTS_PER_CHUNK", 2)
@@ -216,12 +224,7 @@ def test_a_load_that_is_broken_off_says_how_far_it_came(
     path = tmp_path / "lines"
     path.write_bytes(b"a = 1\n{]\nb = 2\nc = 3\nd = 4\n")
 
-    @contextlib.contextmanager
-    def connect() -> Iterator[Client]:
-        yield as_client(Dying())
-
-    with path.open("rb") as file, pytest.raises(ReplyTimeoutError):
-        load_module._load_file(connect, file, None, False, False)
-    told = capsys.readouterr().err
+    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: Dying())
+    told = CliRunner().invoke(cli, ["load", str(path)]).stderr
     assert "Loaded 2 subscriptions up to line 3" in told and "Line 2" in told
     assert "the others are loaded" not in told

@@ -14,11 +14,11 @@ pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 from click.testing import CliRunner
 
 from pubsub_cluster.cli import common
-from pubsub_cluster.cli.data.publish import normalised_lines
+from pubsub_cluster.cli.data.publish import normalised_line
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.client import Subscription
-from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.sigma_rules.events import normalise
 from pubsub_cluster.sigma_rules.rules import load_rules
 from tests.cli.data.test_load import RecordingClient
@@ -143,7 +143,7 @@ def test_what_does_not_go_together(folder: Path) -> None:
     one = str(folder / "one.yml")
     assert run(str(folder / "none")).exit_code == 2
     lines = CliRunner().invoke(cli, ["load", "--dry-run", one])
-    assert lines.exit_code == 2 and "--format sigma" in lines.stderr
+    assert lines.exit_code == 1 and "--format sigma" in lines.stderr
     several = CliRunner().invoke(cli, ["load", one, one])
     assert several.exit_code == 2 and "one file" in several.stderr
     assert CliRunner().invoke(cli, ["load", str(folder / "none")]).exit_code == 2
@@ -172,7 +172,7 @@ def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
         b"no event\n",
         b'{"a": {"b": 1}, "a.b": 2}',
     ]
-    sent = list(normalised_lines(lines, form))
+    sent = [normalised_line(form, line) for line in lines]
     assert sent[1] == lines[1] and sent[3] == lines[3], "the cluster refuses them"
     assert json.loads(sent[4]) == {"a.b": ["1", "2"]}
     assert json.loads(sent[0]) == normalise(json.loads(lines[0]))
@@ -181,9 +181,6 @@ def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
     )
     assert json.loads(sent[2])["EventID"] == "4688" and "eid" not in json.loads(sent[2])
     assert "Image" in json.loads(sent[2]), "the package's aliases are there"
-    with pytest.raises(EventError, match="object") as caught:
-        list(normalised_lines([b"\n", b'[{"EventID": 1}]'], form))
-    assert "one JSON object per line" in (caught.value.remedy or "")
     extra.write_text("{}\n")
     wrong = CliRunner().invoke(cli, ["publish", str(extra), "--map", "a=b"])
     assert wrong.exit_code == 2 and "require --sigma" in wrong.output

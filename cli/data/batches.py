@@ -1,0 +1,132 @@
+"""Cuts what the reader yields into batches that fit a cluster's limits."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from pubsub_cluster.cli.inputs import print_bad, print_note
+from pubsub_cluster.language.errors import EventError
+
+if TYPE_CHECKING:
+    from pubsub_cluster.readers import BadLine, Block, ReadOptions
+    from pubsub_cluster.readers.containers import Input
+
+OFFSET_SIZE_BYTES = 8
+"""Size of one offset; a batch of n events stores n + 1 of them."""
+CELL_OVERHEAD_BYTES = 16
+"""The most that a cell grows by when a table is encoded for the cluster."""
+
+
+class Batch(NamedTuple):
+    """Consecutive events of one file.
+
+    Attributes
+    ----------
+    data : bytes, pyarrow.Table or PubSubError
+        What `Client.publish` takes, or the reason why a single event could not be read.
+    lines : sequence of int
+        The line of each event; empty if the file has no lines to count.
+    """
+
+    data: Any
+    event_count: int
+    lines: Sequence[int]
+    path: str
+
+
+class Batcher:
+    """Reads batches of at most `events_max` events and `size_bytes_max`; a larger event comes alone."""
+
+    def __init__(self, events_max: int, size_bytes_max: int) -> None:
+        self._events_max = events_max
+        self._size_bytes_max = size_bytes_max
+        self._bad_lines: list[BadLine] = []
+        self._bad_file: BadLine | None = None
+
+    def read(
+        self, given: Input, options: ReadOptions, convert: Callable[[bytes], bytes] | None = None
+    ) -> Iterator[Batch]:
+        """Yield batches, with `convert` applied to each line. No batch waits for a pipe.
+
+        Raises
+        ------
+        EventError
+            A file could not be read to its end; raised after all that could be read.
+        """
+        from pubsub_cluster.readers import Reader
+
+        reader = Reader(given, options, on_bad=self._on_bad, on_note=print_note)
+        for block in reader.blocks(tables=convert is None):
+            if convert is not None:
+                block.lines = list(map(convert, block.lines))
+            yield from self._in_order(block)
+        yield from map(_refused, self._bad_lines)
+        if (bad := self._bad_file) is not None:
+            bad.error.seen = bad.error.seen or bad.place
+            raise bad.error
+
+    def _on_bad(self, bad: BadLine) -> None:
+        if bad.line:
+            self._bad_lines.append(bad)
+        elif self._bad_file is None:
+            self._bad_file = bad
+        else:
+            print_bad(bad)
+
+    def _in_order(self, block: Block) -> Iterator[Batch]:
+        """Put unreadable rows between their neighbours, so that every row keeps its event index."""
+        pending, self._bad_lines = self._bad_lines, []
+        yield from (_refused(bad) for bad in pending if bad.path != block.path)
+        cut = self._line_batches if block.table is None else self._table_batches
+        start = 0
+        for bad in sorted((bad for bad in pending if bad.path == block.path), key=lambda bad: bad.line):
+            stop = bisect_left(block.numbers, bad.line)
+            if stop == len(block.numbers):
+                self._bad_lines.append(bad)
+                continue
+            yield from cut(block, start, stop)
+            yield _refused(bad)
+            start = stop
+        yield from cut(block, start, len(block.numbers))
+
+    def _table_batches(self, block: Block, start: int, stop: int) -> Iterator[Batch]:
+        while start < stop:
+            rows = block.table[start : min(stop, start + self._events_max)]
+            row_overhead_bytes = CELL_OVERHEAD_BYTES * rows.num_columns
+            while len(rows) > 1 and rows.nbytes + len(rows) * row_overhead_bytes > self._size_bytes_max:
+                rows = rows[: len(rows) // 2]
+            yield _batch(block, rows, block.numbers[start : start + len(rows)])
+            start += len(rows)
+
+    def _line_batches(self, block: Block, start: int, stop: int) -> Iterator[Batch]:
+        lines: list[bytes] = []
+        numbers: list[int] = []
+        size_bytes = OFFSET_SIZE_BYTES
+        for number, line in zip(
+            block.numbers[start:stop], map(bytes.strip, block.lines[start:stop]), strict=True
+        ):
+            if not line:
+                continue
+            line_bytes = len(line) + 1 + OFFSET_SIZE_BYTES
+            if lines and (len(lines) == self._events_max or size_bytes + line_bytes > self._size_bytes_max):
+                yield _batch(block, b"\n".join([*lines, b""]), numbers)
+                lines, numbers, size_bytes = [], [], OFFSET_SIZE_BYTES
+            if not lines and line.startswith(b"["):  # the client would take the batch for an array
+                error = EventError("the event is not a JSON object", seen=line[:80].decode(errors="replace"))
+                yield _batch(block, error, [number])
+                continue
+            lines.append(line)
+            numbers.append(number)
+            size_bytes += line_bytes
+        if lines:
+            yield _batch(block, b"\n".join([*lines, b""]), numbers)
+
+
+def _batch(block: Block, data: Any, numbers: Sequence[int]) -> Batch:
+    return Batch(data, len(numbers), numbers if block.has_line_numbers else [], block.path)
+
+
+def _refused(bad: BadLine) -> Batch:
+    return Batch(bad.error, 1, [bad.line], bad.path)
