@@ -18,7 +18,8 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.matching.engine import Selection
 from pubsub_cluster.pipeline.matching.plan import FileSlice
-from pubsub_cluster.pipeline.matching.task import FileEvents, MatchOptions, match_slices
+from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
+from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.shm.files.layout_folder import open_folder
 
 TIMEOUT_S = 120
@@ -36,14 +37,12 @@ def main() -> int:
     """Be the worker."""
     layout, file = sys.argv[1:]
     importlib.import_module("pyspark.worker")
-    schema = pq.read_schema(file)
-    columns = dict(zip(schema.names, schema.types, strict=True))
     selection = Selection(layout, open_folder(Path(layout)).generation, 0, (0,))
-    units = [(0, [FileSlice(file, 0, 0, 1, 1)])]
+    read = SliceReader(
+        pack_tasks([[FileSlice(file, 0, 0, 1, 1)]]), frozenset(pq.read_schema(file).names), "event_id"
+    )
     numbers = iter([pa.record_batch({"id": pa.array([0])})])
-    for _ in match_slices(
-        numbers, units, [selection], FileEvents(columns, "event_id"), MatchOptions(0, False, False)
-    ):
+    for _ in match_batches(numbers, read, selection, pa.int64(), MatchOptions(0, False, False)):
         pass
     return 0
 

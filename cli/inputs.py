@@ -52,6 +52,12 @@ def event_options(command: _Command) -> _Command:
     return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS)
 
 
+def csv_options(command: _Command) -> _Command:
+    """Add only the options for CSV events; the command receives them as `read_options`."""
+    names = ("encoding", "separator", "header_line")
+    return _with_options(command, {name: _FILE_OPTIONS[name] for name in names} | _VALUE_OPTIONS)
+
+
 def subscription_options(command: _Command) -> _Command:
     """Add the options for subscription files; the command receives them as `read_options`."""
     return _with_options(command, _FILE_OPTIONS)

@@ -1,7 +1,6 @@
 """Matches a table of events against a catalogue on Spark, with the same results as a cluster.
 
-`match_events` takes a DataFrame and sends its attributes to Python workers as arrays
-(`pipeline.matching.columns`). `match_files` lets workers read Parquet row groups directly, bypassing the JVM.
+`match_events` takes a DataFrame, and `match_files` anything that Spark can read (`pipeline.matching.feeds`).
 Both run the cluster's engine over memory-mapped layout files (`pipeline.matching.engine`).
 
 A result row is a match, unless ``reject`` is set: then it holds a JSON description of events or a file that
@@ -10,38 +9,40 @@ could not be matched. `pipeline.results` separates the two.
 
 from __future__ import annotations
 
+import logging
 import time
-from collections.abc import Iterable, Sequence
-from functools import partial
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial, reduce
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
-from pyspark.sql import functions as F
 from pyspark.sql import types as T
+from pyspark.sql.pandas.types import to_arrow_type
 
-from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.parquet_files import find_files
-from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, pack_columns
+from pubsub_cluster.pipeline.io.listing import Listing, list_input, listing_of, skipping_bad_files
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.engine import Selection
-from pubsub_cluster.pipeline.matching.plan import Plan, assign_files, choose_plan
+from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan
 from pubsub_cluster.pipeline.matching.task import (
-    BUNDLE_COLUMN,
-    JSON_COLUMN,
-    FileEvents,
     MatchOptions,
     match_batches,
-    match_slices,
 )
 from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.results import matches
+from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import (
     MANIFEST_FILE,
     LayoutGeneration,
     open_folder,
     part_attributes,
+    part_tests_any_attribute,
 )
+
+log = logging.getLogger("pubsub_cluster.pipeline")
 
 
 def match(events: DataFrame, layout: str | Path, **options: Any) -> DataFrame:
@@ -96,24 +97,8 @@ def match_events(
         The layout cannot be used.
     """
     generation = _opened(layout)
-    kind = _id_type(events, event_id)
-    plan = choose_plan(generation, room_bytes)
-    where = None
-    if json is not None:
-        texts = F.col(json).cast("string").alias(JSON_COLUMN)
-        packed = events.select(F.col(event_id).alias(ID_COLUMN), texts)
-    else:
-        attributes = _attributes(generation)
-        known = [name for name in events.columns if name in attributes and name != event_id]
-        _check_attributes(known, attributes, events.columns)
-        packed, where = pack_columns(events, attributes, event_id)
-    if len(plan.bundles) > 1:
-        bundles = F.explode(F.array(*(F.lit(number) for number in range(len(plan.bundles)))))
-        packed = packed.withColumn(BUNDLE_COLUMN, bundles)
-        packed = packed.repartitionByRange(len(plan.bundles), BUNDLE_COLUMN)
-    answer = MatchOptions(_now_us(at_us), ids, owners)
-    work = partial(match_batches, selections=_selections(generation, plan), where=where, answer=answer)
-    return with_inputs(packed.mapInArrow(work, _result_type(kind, answer)), [generation.folder])
+    found = frame_input(events, needs_of(generation, event_id), json)
+    return match_input(_logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes)
 
 
 def match_files(
@@ -127,18 +112,34 @@ def match_files(
     owners: bool = False,
     room_bytes: int | None = None,
     tasks: int | None = None,
+    format: str | None = None,
+    route: str = "auto",
+    drop: Collection[str] = (),
+    options: Mapping[str, str] | None = None,
+    csv: ReadOptions | None = None,
 ) -> DataFrame:
-    """Match the events in Parquet files, read directly by the workers.
+    """Match the events in files or tables.
 
     Parameters
     ----------
     session : SparkSession
     paths : sequence of str
-        Files or folders at the same path on every host, or URLs supported by pyarrow.
+        Files, folders or glob patterns on any storage that Spark can reach, or table names.
     event_id : str or None
         Name of the event id column. With None, ids are ``file << 40 | row``, files sorted by path.
     tasks : int, optional
-        Approximate number of tasks; derived from the input size by default.
+        Approximate number of tasks on the direct route; derived from the input size by default.
+    format : str, optional
+        ``parquet``, ``orc``, ``ndjson``, ``csv``, ``delta``, ``iceberg`` or ``hudi``; detected by default.
+        With ``table``, `paths` are names in Spark's catalog.
+    route : {"auto", "spark"}
+        With ``auto``, Python workers read local Parquet files themselves where that gives the same rows.
+    drop : collection of str
+        Columns that are not attributes, such as partition columns that a closed schema omits.
+    options : mapping of str to str, optional
+        For Spark's reader, such as Delta's ``versionAsOf``.
+    csv : ReadOptions, optional
+        Overrides the detection of a CSV file's dialect.
     layout, at_us, ids, owners, room_bytes
         As for `match_events`.
 
@@ -154,59 +155,68 @@ def match_files(
     StoreError
         The layout cannot be used.
     """
-    files = find_files(paths)
-    given: dict[str, Any] = {"event_id": event_id, "at_us": at_us, "ids": ids, "owners": owners}
-    given |= {"room_bytes": room_bytes, "tasks": tasks}
-    return match_found(session, files.sizes, files.schema(), layout, **given)
+    generation = _opened(layout)
+    needs = needs_of(generation, event_id, drop)
+    read = partial(listed_input, session, needs=needs, route=route, tasks=tasks, options=options, csv=csv)
+    found = skipping_bad_files(list_input(session, paths, format), read)
+    return match_input(_logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes)
 
 
 def match_found(
     session: SparkSession,
-    sizes: dict[str, int],
+    files: Iterable[str] | Listing,
     schema: pa.Schema,
     layout: str | Path | LayoutGeneration,
     *,
     event_id: str | None = ID_COLUMN,
+    tasks: int | None = None,
+    **options: Any,
+) -> DataFrame:
+    """Match the files of a micro-batch. What cannot be used is rejected, so that the stream goes on.
+
+    `files` are paths of Parquet files, or a `listing_of`. Only the type of ids is taken from `schema`; they
+    are strings if it lacks them. The `options` are those of `match_input`.
+    """
+    generation = _opened(layout)
+    is_long = event_id is None or (
+        event_id in schema.names and pa.types.is_integer(schema.field(event_id).type)
+    )
+    needs = needs_of(generation, event_id, id_kind="long" if is_long else "string")
+    listing = files if isinstance(files, Listing) else listing_of(files, "parquet", "/")
+    return match_input(listed_input(session, listing, needs, tasks=tasks), generation, **options)
+
+
+def needs_of(
+    generation: LayoutGeneration, event_id: str | None, drop: Collection[str] = (), id_kind: str | None = None
+) -> Needs:
+    """Return what a catalogue needs of each event; the other parameters are those of `Needs`."""
+    everything = any(map(part_tests_any_attribute, generation.paths))
+    return Needs(_attributes(generation), generation.schema, everything, event_id, drop, id_kind)
+
+
+def match_input(
+    events: EventInput,
+    generation: LayoutGeneration,
+    *,
     at_us: int | None = None,
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
-    tasks: int | None = None,
 ) -> DataFrame:
-    """Like `match_files`, for files that have already been listed.
-
-    Parameters
-    ----------
-    session : SparkSession
-    sizes : dict of str to int
-        Bytes by path.
-    schema : pyarrow.Schema
-        Expected schema. Files that do not conform are skipped and reported.
-    layout, event_id, at_us, ids, owners, room_bytes, tasks
-        As for `match_files`.
-
-    Raises
-    ------
-    CallerError
-        A required column is missing or has an unsupported type.
-    StoreError
-        The layout cannot be used.
-    """
-    generation = _opened(layout)
-    expected, id_type = _expected(schema, _attributes(generation), event_id)
-    plan = choose_plan(generation, room_bytes)
+    """Match an input that was made for the `needs_of` a generation; options as for `match_events`."""
+    events.check_columns()
     answer = MatchOptions(_now_us(at_us), ids, owners)
-    assigned = assign_files(sizes, _cores(session), tasks)
-    units = [(bundle, slices) for bundle in range(len(plan.bundles)) for slices in assigned]
-    work = partial(
-        match_slices,
-        units=units,
-        selections=_selections(generation, plan),
-        events=FileEvents(expected, event_id),
-        answer=answer,
+    work = partial(match_batches, id_type=to_arrow_type(events.id_type), answer=answer)
+    result_type = _result_type(events.id_type, answer)
+    # One task per partition and bundle. Every bundle refuses the same events, so only the first reports them.
+    results = [
+        frame.mapInArrow(partial(work, read=read, selection=selection, reports=bundle == 0), result_type)
+        for bundle, selection in enumerate(_selections(generation, choose_plan(generation, room_bytes)))
+        for frame, read in events.feeds
+    ]
+    return with_inputs(
+        reduce(lambda left, right: left.union(right), results), [*events.places, generation.folder]
     )
-    numbers = session.range(0, len(units), 1, max(len(units), 1))
-    return with_inputs(numbers.mapInArrow(work, _result_type(id_type, answer)), [*sizes, generation.folder])
 
 
 def explain(layout: str | Path | LayoutGeneration, room_bytes: int | None = None) -> Plan:
@@ -222,8 +232,11 @@ def _now_us(at_us: int | None) -> int:
     return time.time_ns() // 1_000 if at_us is None else at_us
 
 
-def _cores(session: SparkSession) -> int:
-    return int(session.conf.get("spark.sql.shuffle.partitions", "2") or 2)
+def _logged(events: EventInput) -> EventInput:
+    events.check_columns()
+    for text in events.warnings:
+        log.warning("%s", text)
+    return events
 
 
 def _attributes(generation: LayoutGeneration) -> frozenset[str]:
@@ -235,63 +248,6 @@ def _selections(generation: LayoutGeneration, plan: Plan) -> tuple[Selection, ..
     root = str(generation.folder.parent)
     made_ns = (generation.folder / MANIFEST_FILE).stat().st_mtime_ns
     return tuple(Selection(root, generation.generation, made_ns, bundle) for bundle in plan.bundles)
-
-
-def _id_type(events: DataFrame, event_id: str) -> T.DataType:
-    if event_id not in events.columns:
-        raise CallerError(
-            "the event id column is missing",
-            seen=events.columns,
-            limit=event_id,
-            remedy="Add the column, or set `event_id` to a column that identifies each event.",
-        )
-    kind = events.schema[event_id].dataType
-    if isinstance(kind, T.StringType | T.IntegralType):
-        return kind
-    raise CallerError(
-        f"the event id column {event_id!r} has an unsupported type",
-        seen=kind.simpleString(),
-        limit="an integer type or string",
-        remedy="Cast it.",
-    )
-
-
-def _check_attributes(known: Iterable[str], attributes: frozenset[str], columns: Sequence[str]) -> None:
-    if not known and attributes:
-        raise CallerError(
-            "no event column matches an attribute used by the subscriptions",
-            seen=list(columns),
-            limit=sorted(attributes)[:20],
-            remedy="Rename the columns: pipeline prepare events --map OLD=NEW",
-        )
-
-
-def _expected(
-    schema: pa.Schema, attributes: frozenset[str], event_id: str | None
-) -> tuple[dict[str, pa.DataType], T.DataType]:
-    """Return the columns that every file must have, and the type of ids."""
-    expected = {name: schema.field(name).type for name in schema.names if name in attributes}
-    _check_attributes(expected, attributes, schema.names)
-    if event_id is None:
-        return expected, T.LongType()
-    if event_id not in schema.names:
-        raise CallerError(
-            "the event id column is missing",
-            seen=schema.names,
-            limit=event_id,
-            remedy="Set `event_id` to another column, or to None (--event-id '') to number the events.",
-        )
-    kind = schema.field(event_id).type
-    expected[event_id] = kind
-    if pa.types.is_integer(kind):
-        return expected, T.LongType()
-    if pa.types.is_string(kind) or pa.types.is_large_string(kind):
-        return expected, T.StringType()
-    raise CallerError(
-        f"the event id column {event_id!r} has an unsupported type",
-        seen=str(kind),
-        limit="an integer type or string",
-    )
 
 
 def _result_type(id_type: T.DataType, answer: MatchOptions) -> T.StructType:

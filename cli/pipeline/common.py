@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 import click
 
 from pubsub_cluster.cli.common import note
+from pubsub_cluster.cli.output.render import printable
 
 REJECTS_SHOWN_MAX = 20
 R = TypeVar("R")
@@ -20,6 +21,15 @@ def cores_option(command: Callable[..., R]) -> Callable[..., R]:
         type=click.IntRange(1),
         help="Parallel tasks of a local Spark session [default: all cores].",
     )(command)
+
+
+def format_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add ``--format`` and ``--table``; the command gets `form` and `is_table`."""
+    formats = click.Choice(["csv", "ndjson", "parquet", "orc", "delta", "iceberg", "hudi"])
+    command = click.option(
+        "--table", "is_table", is_flag=True, help="The inputs are names in Spark's catalog."
+    )(command)
+    return click.option("--format", "form", type=formats, help="Input format [default: detected].")(command)
 
 
 def spark_session(cores: int | None) -> Any:
@@ -47,4 +57,5 @@ def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:
     for entry in rejects[:REJECTS_SHOWN_MAX]:
         place = entry["file"] or "the events"
         first = f", first {entry['first']}" if entry["first"] is not None else ""
-        note(f"Rejected: {place}: {entry['rows']:,} rows{first}: {entry['reason']} ({entry['seen']})")
+        seen = f" ({entry['seen']})" if entry["seen"] is not None else ""
+        note(printable(f"Rejected: {place}: {entry['rows']:,} rows{first}: {entry['reason']}{seen}"))

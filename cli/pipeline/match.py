@@ -1,19 +1,27 @@
-"""``pipeline match``: match events in Parquet files against a layout folder."""
+"""``pipeline match``: match events in files or tables against a layout folder."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
-from pubsub_cluster.cli.output.render import counted
-from pubsub_cluster.cli.pipeline.common import cores_option, print_rejects, spark_session
+from pubsub_cluster.cli.inputs import csv_options
+from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.pipeline.common import cores_option, format_options, print_rejects, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
+from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
+
+if TYPE_CHECKING:
+    from pubsub_cluster.pipeline.io.listing import Listing
+    from pubsub_cluster.pipeline.matching.feeds import EventInput
+    from pubsub_cluster.readers.options import ReadOptions
 
 MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 
@@ -35,6 +43,13 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option("--room", "room_mib", type=click.IntRange(1), metavar="MIB",
               help="Memory budget per host for mapped layouts [default: half its memory].")  # fmt: skip
 @click.option("--explain", "only_explain", is_flag=True, help="Print the execution plan and exit.")
+@format_options
+@click.option("--route", type=click.Choice(["auto", "spark"]), default="auto", show_default=True,
+              help="With auto, Python workers read local Parquet files themselves.")  # fmt: skip
+@click.option(
+    "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
+)
+@csv_options
 @cores_option
 @json_option
 @click.pass_context
@@ -49,35 +64,63 @@ def match(
     at: str | None,
     room_mib: int | None,
     only_explain: bool,
+    form: str | None,
+    is_table: bool,
+    route: str,
+    drop: tuple[str, ...],
+    read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
 ) -> None:
-    """Match events in Parquet files against a built catalogue.
+    """Match events in files or tables against a built catalogue.
 
-    EVENTS are Parquet files or folders, with one column per attribute and an event id column. Writes a
-    Parquet table (event_id, handle) to --output. Rejected input is recorded next to it with the file, row
-    count and reason, and the exit code is then 1.
+    EVENTS are files, folders or glob patterns on any storage that Spark can reach: Parquet, ORC, NDJSON, CSV
+    or a Delta table. Writes a Parquet table (event_id, handle) to --output. Rejected input is recorded next
+    to it with the file, row count and reason, and the exit code is then 1.
 
     \b
     Example:
       pubsub-cluster pipeline match events/ --layout layout --output matches
       pubsub-cluster pipeline match 2013-*.parquet --layout layout --output matches --owners --json
     """
+    form = "table" if is_table else form
+
+    def read(session: Any, listing: Listing, generation: Any) -> EventInput:
+        from pubsub_cluster.pipeline.match import needs_of
+        from pubsub_cluster.pipeline.matching.feeds import listed_input
+
+        needs = needs_of(generation, event_id or None, drop)
+        return listed_input(session, listing, needs, route=route, csv=read_options)
+
     if only_explain:
-        _explain(layout_dir, room_mib, as_json)
+        _explain(
+            layout_dir, room_mib, as_json, lambda generation: _route(events, form, cores, generation, read)
+        )
         return
     if output is None:
         raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
-    options |= {"event_id": event_id or None, "at_us": parse_timestamp("--at", at)}
-    check_output(output, output_kinds.MATCHES, [*events, layout_dir])
+    options |= {"at_us": parse_timestamp("--at", at)}
+    check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.match import match_files
+        from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
+        from pubsub_cluster.pipeline.match import match_input
         from pubsub_cluster.pipeline.results import write_result
+        from pubsub_cluster.shm.files.layout_folder import open_folder
 
-        stages.say("matching")
-        summary = write_result(match_files(session, list(events), layout_dir, **options), output)
+        generation = open_folder(layout_dir.absolute())
+
+        def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
+            found = read(session, listing, generation)
+            stages.say("matching")
+            written = write_result(match_input(found, generation, **options), output)
+            return {**written, "format": listing.format, **found.summary()}, found.warnings
+
+        stages.say("listing files")
+        summary, warnings = skipping_bad_files(list_input(session, events, form), run)
+    for text in warnings:
+        note(printable(f"Note: {text}"))
     seconds = stages.seconds
     if as_json:
         emit_json({**summary, "output": str(output), "seconds": seconds})
@@ -90,17 +133,47 @@ def match(
         ctx.exit(EXIT_ERROR)
 
 
-def _explain(layout_dir: Path, room_mib: int | None, as_json: bool) -> None:
+def _route(
+    events: tuple[str, ...],
+    form: str | None,
+    cores: int | None,
+    generation: Any,
+    read: Callable[..., EventInput],
+) -> dict[str, Any]:
+    """Describe how the events would be read. The layout's plan is useful even before they exist."""
+    try:
+        session = spark_session(cores)
+        from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
+
+        listing = list_input(session, events, form)
+        found = skipping_bad_files(listing, lambda good: read(session, good, generation))
+    except PubSubError as error:
+        return {"route": None, "reason": str(error)}
+    return {"format": listing.format, "files": len(listing.files) or None, **found.summary()}
+
+
+def _explain(
+    layout_dir: Path, room_mib: int | None, as_json: bool, route_of: Callable[[Any], dict[str, Any]]
+) -> None:
     from pubsub_cluster.pipeline.matching.plan import choose_plan
     from pubsub_cluster.shm.files.layout_folder import open_folder
 
     generation = open_folder(layout_dir)
     plan = choose_plan(generation, _bytes(room_mib))
+    route = route_of(generation)
     if as_json:
-        emit_json({**plan._asdict(), "generation": generation.generation, "plan": plan.explain()})
+        emit_json({**plan._asdict(), "generation": generation.generation, "plan": plan.explain(), **route})
         return
     click.echo(f"generation {generation.generation}, {generation.subscriptions:,} subscriptions")
     click.echo(plan.explain())
+    click.echo(printable(f"route: {route['route'] or 'unknown'}, because {route['reason']}"))
+    for key in ("format", "files", "columns", "without_column", "notes"):
+        if value := route.get(key):
+            click.echo(
+                printable(
+                    f"{key.replace('_', ' ')}: {', '.join(value) if isinstance(value, list) else value}"
+                )
+            )
 
 
 def _bytes(mib: int | None) -> int | None:

@@ -1,6 +1,6 @@
 """The Spark job that computes event statistics (see `tuner.statistics.frequencies`).
 
-Tasks read Parquet files directly, or receive DataFrame attributes packed as arrays. Each partial result takes
+Tasks read events as matching does (`pipeline.matching.feeds`). Each partial result takes
 a few megabytes, mostly sampled events, so large numbers of them are merged on executors before they reach the
 driver.
 """
@@ -10,28 +10,28 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import partial, reduce
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pyarrow as pa
 from pyspark import TaskContext
 from pyspark.sql import DataFrame, SparkSession
-from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.parquet_files import find_files
+from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.columns import ID_COLUMN, ColumnPacking, pack_columns, unpack_columns
-from pubsub_cluster.pipeline.matching.events import column_payload
-from pubsub_cluster.pipeline.matching.plan import FileSlice, assign_files
-from pubsub_cluster.pipeline.matching.slices import read_slice
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
+from pubsub_cluster.pipeline.matching.events import BatchReader
+from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.protocol.batch import check_payload, decode_payload
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
+from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.tuner.messages import STATISTICS_FILE
 from pubsub_cluster.tuner.statistics.frequencies import NO_FREQUENCIES, EventCounter, Frequencies, merge
 from pubsub_cluster.tuner.statistics.frequencies_file import (
@@ -79,13 +79,13 @@ def count_files(
     event_id: str = ID_COLUMN,
     tasks: int | None = None,
 ) -> Statistics:
-    """Count the events in Parquet files; the driver gets the result, which is small.
+    """Count the events in files; the driver gets the result, which is small.
 
     Parameters
     ----------
     session : SparkSession
     paths : sequence of str
-        Files and folders, under these paths on every host; also URLs that pyarrow knows.
+        As for `match_files`.
     schema : Schema
         The cluster's schema.
     event_id : str
@@ -98,55 +98,39 @@ def count_files(
     CallerError
         There are no files, or none can be read.
     """
-    files = find_files(paths)
-    found = files.schema()
-    expected = {name: found.field(name).type for name in found.names if name != event_id}
-    cores = int(session.conf.get("spark.sql.shuffle.partitions", "2") or 2)
-    assigned = assign_files(files.sizes, cores, tasks)
-    work = partial(count_slices, tasks=assigned, expected=expected, schema=schema)
-    numbers = session.range(0, len(assigned), 1, len(assigned))
-    return _merged(numbers.mapInArrow(work, _PART), len(assigned))
+    needs = Needs(schema=schema, everything=True, drop=[event_id])
+
+    def count(listing: Listing) -> Statistics:
+        return _count(listed_input(session, listing, needs, tasks=tasks, with_ids=False))
+
+    return skipping_bad_files(list_input(session, paths), count)
 
 
 def count_events(
     events: DataFrame, schema: Schema = EMPTY_SCHEMA, *, event_id: str = ID_COLUMN
 ) -> Statistics:
     """Count the events of a DataFrame, a column per attribute; as `count_files`."""
-    named = events if event_id in events.columns else events.withColumn(event_id, F.lit(0))
-    packed, where = pack_columns(named, events.columns, event_id)
-    work = partial(count_batches, where=where, schema=schema)
-    return _merged(packed.mapInArrow(work, _PART), None)
+    return _count(frame_input(events, Needs(schema=schema, everything=True, drop=[event_id])))
 
 
-def count_slices(
-    numbers: Iterator[pa.RecordBatch],
-    tasks: Sequence[Sequence[FileSlice]],
-    expected: Mapping[str, pa.DataType],
-    schema: Schema,
-) -> Iterator[pa.RecordBatch]:
-    """Count slices of files; the work of a task of `count_files`."""
-    part = _TaskCounter(schema)
-    for batch in numbers:
-        for number in batch.column(0).to_pylist():
-            for one in tasks[number]:
-                for first_row, table in read_slice(one, expected, part.rejects):
-                    for piece in table.combine_chunks().to_batches(max_chunksize=EVENTS_PER_BATCH):
-                        columns = dict(zip(piece.schema.names, piece.columns, strict=True))
-                        part.add(columns, piece.num_rows, one.path, first_row, one.path)
-                        first_row += piece.num_rows
-    yield part.row()
+def _count(events: EventInput) -> Statistics:
+    work = partial(count_batches, schema=events.needs.schema)
+    parts = [frame.mapInArrow(partial(work, read=read), _PART) for frame, read in events.feeds]
+    return _merged(reduce(lambda left, right: left.union(right), parts), events.task_count)
 
 
 def count_batches(
-    batches: Iterator[pa.RecordBatch], where: ColumnPacking, schema: Schema
+    batches: Iterator[pa.RecordBatch], read: BatchReader, schema: Schema
 ) -> Iterator[pa.RecordBatch]:
-    """Count batches of packed columns (`pipeline.matching.columns`); the work of a task of `count_events`."""
+    """Count the events of one task."""
     context = TaskContext.get()
-    source = f"partition {context.partitionId() if context else 0}"
-    part, first_row = _TaskCounter(schema), 0
-    for batch in _rebatch(batches):
-        part.add(unpack_columns(batch, where), batch.num_rows, source, first_row)
-        first_row += batch.num_rows
+    partition = f"partition {context.partitionId() if context else 0}"
+    part, seen = _TaskCounter(schema), 0
+    for payload, ids, file, first_row in read(_rebatch(batches), part.rejects):
+        source, first_row = (partition, seen) if first_row is None else (str(file), first_row)
+        for start, piece in pieces_of(payload, EVENTS_PER_BATCH):
+            part.add(piece, source, first_row + start, file)
+        seen += len(ids)
     yield part.row()
 
 
@@ -170,16 +154,9 @@ class _TaskCounter:
         self._counter = EventCounter()
         self._schema = schema
 
-    def add(
-        self,
-        columns: Mapping[str, Any],
-        count: int,
-        source: str,
-        first_row: int,
-        file: str | None = None,
-    ) -> None:
+    def add(self, payload: Payload, source: str, first_row: int, file: str | None) -> None:
+        count = payload.header["event_count"]
         try:
-            payload = column_payload(columns, count)
             check_payload(payload.header, payload.buffers, _LIMITS)
             raw = decode_payload(payload.header, payload.buffers, self._schema, _LIMITS)
         except PubSubError as error:

@@ -33,6 +33,7 @@ _GLOB = re.compile(r"[\\*?\[\]{}]")
 _TABLE_LOGS = {"_delta_log": "delta", ".hoodie": "hudi"}
 _ICEBERG_METADATA = re.compile(r"(.*)/metadata/[^/]+\.metadata\.json")
 _REMOTE_FOLDERS_PROBED_MAX = 16
+_IGNORED_SHOWN_MAX = 5
 
 R = TypeVar("R")
 
@@ -59,6 +60,17 @@ class Listing(NamedTuple):
     files: dict[str, Partition]
     ignored: tuple[str, ...] = ()
     bad: tuple[BadFile, ...] = ()
+
+    @property
+    def notes(self) -> list[str]:
+        """A line about the ignored files, if there are any."""
+        names = ", ".join(self.ignored[:_IGNORED_SHOWN_MAX])
+        return [f"ignored {len(self.ignored):,} file(s) not named as {self.format}: {names}"] if names else []
+
+    @property
+    def places(self) -> tuple[str, ...]:
+        """The paths that an output must stay clear of."""
+        return () if self.format == "table" else (*self.paths, *self.files)
 
     def without(self, bad: Sequence[BadFile]) -> Listing:
         """Return the listing with some files marked as damaged."""

@@ -30,7 +30,13 @@ class Rejects:
     def add_events(self, file: str | None, refused: Mapping[int, PubSubError], names: Any) -> None:
         """Count events that break the schema; `names` has their ids."""
         for at, error in refused.items():
-            self.add(file, error.condition, 1, names[at], error.seen)
+            self.add(
+                file,
+                error.condition,
+                1,
+                names[at] if getattr(names[at], "is_valid", True) else None,
+                error.seen,
+            )
 
     def add_lines(self, lines: Iterable[str]) -> None:
         """Merge the `lines` of other tasks."""

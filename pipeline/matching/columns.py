@@ -6,7 +6,8 @@ them without creating a Python object per value.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import json
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -15,9 +16,20 @@ from pyspark.sql import Column, DataFrame
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-MICROSECONDS_PER_DAY = 86_400_000_000
+from pubsub_cluster.pipeline.io.batches import by_file
+from pubsub_cluster.pipeline.io.positions import FILE, column_named, data_columns
+from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.events import ID, Events, table_events
+from pubsub_cluster.pipeline.matching.needs import TableColumn
+
 ID_COLUMN = "event_id"
 _OWN = "_own"
+# Other types stay as they are, so that `protocol.batch` alone decides what they mean.
+_PACKED_AS = {
+    "byte": "int", "short": "int", "integer": "int", "long": "long", "float": "double", "double": "double",
+    "boolean": "boolean", "string": "string",
+}  # fmt: skip
+_JSON_OPTIONS = {"timeZone": "UTC", "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"}
 
 
 class ColumnPacking(NamedTuple):
@@ -29,45 +41,59 @@ class ColumnPacking(NamedTuple):
         Attributes of each array column, in its order.
     single : tuple of str
         Attributes sent unpacked, such as lists and structs.
+    as_json : tuple of str
+        Those of `single` that are sent as JSON text, because they hold a VARIANT.
     """
 
     arrays: dict[str, tuple[str, ...]]
     single: tuple[str, ...]
+    as_json: tuple[str, ...] = ()
+
+
+def columns_of(events: DataFrame) -> list[TableColumn]:
+    """Describe the columns of a DataFrame."""
+    columns = []
+    for name in data_columns(events):
+        kind = events.schema[name].dataType
+        leaves = list(_leaves(name, kind))
+        label = "long" if isinstance(kind, T.IntegralType) else kind.typeName()
+        has_floats = any(leaf in ("float", "double") for _, leaf in leaves)
+        columns.append(TableColumn(name, label, tuple(path for path, _ in leaves), has_floats))
+    return columns
 
 
 def pack_columns(
-    events: DataFrame, attributes: Collection[str], id_column: str
+    events: DataFrame, attributes: Iterable[str], helpers: Collection[str] = (ID, FILE)
 ) -> tuple[DataFrame, ColumnPacking]:
-    """Select the event id and pack attributes into one array per type.
+    """Select the `helpers` that exist, and the columns `attributes`, packed into one array per type."""
+    groups: dict[str, list[str]] = {}
+    single: dict[str, Column] = {}
+    as_json = []
+    for name in attributes:
+        kind = events.schema[name].dataType
+        if kind.typeName() in _PACKED_AS:
+            groups.setdefault(_PACKED_AS[kind.typeName()], []).append(name)
+        elif any(leaf == "variant" for _, leaf in _leaves(name, kind)):
+            single[name] = F.to_json(column_named(name), _JSON_OPTIONS)
+            as_json.append(name)
+        elif not isinstance(kind, T.NullType):
+            single[name] = column_named(name)
+    chosen = [F.col(name) for name in helpers if name in events.columns]
+    chosen += [
+        F.array(*(column_named(name).cast(to) for name in names)).alias(to) for to, names in groups.items()
+    ]
+    chosen += [column.alias(f"{_OWN}{number}") for number, column in enumerate(single.values())]
+    arrays = {to: tuple(names) for to, names in groups.items()}
+    return events.select(*chosen), ColumnPacking(arrays, tuple(single), tuple(as_json))
 
-    Parameters
-    ----------
-    events : DataFrame
-    attributes : collection of str
-        Attributes to keep; other columns are dropped.
-    id_column : str
 
-    Returns
-    -------
-    packed : DataFrame
-        ``event_id``, one column per type, and single ones.
-    where : ColumnPacking
-    """
-    groups: dict[str, list[tuple[str, Column]]] = {}
-    single: list[str] = []
-    for field in events.schema.fields:
-        if field.name not in attributes or field.name == id_column:
-            continue
-        placed = _placed(field)
-        if placed is None:
-            single.append(field.name)
-        else:
-            groups.setdefault(placed[0], []).append((field.name, placed[1]))
-    chosen = [_column(id_column).alias(ID_COLUMN)]
-    chosen += [F.array(*(column for _, column in group)).alias(name) for name, group in groups.items()]
-    chosen += [_column(name).alias(f"{_OWN}{number}") for number, name in enumerate(single)]
-    arrays = {name: tuple(attribute for attribute, _ in group) for name, group in groups.items()}
-    return events.select(*chosen), ColumnPacking(arrays, tuple(single))
+def read_packed(
+    where: ColumnPacking, batches: Iterable[pa.RecordBatch], rejects: Rejects
+) -> Iterator[Events]:
+    """Yield the events of batches from `pack_columns`."""
+    for file, batch in by_file(batches):
+        if batch.num_rows:
+            yield from table_events(unpack_columns(batch, where), batch.column(ID), file, None, rejects)
 
 
 def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, Any]:
@@ -77,31 +103,22 @@ def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, An
         found |= _split_lists(batch.column(name), attributes)
     for number, attribute in enumerate(packed.single):
         found[attribute] = batch.column(f"{_OWN}{number}")
+    for attribute in packed.as_json:
+        found[attribute] = [text and json.loads(text) for text in found[attribute].to_pylist()]
     return found
 
 
-def _column(name: str) -> Column:
-    return F.col("`" + name.replace("`", "``") + "`")
-
-
-def _placed(field: T.StructField) -> tuple[str, Column] | None:
-    """Return the name of a column's array and the converted column; None if it is sent unpacked."""
-    column, kind = _column(field.name), field.dataType
-    if isinstance(kind, T.ByteType | T.ShortType | T.IntegerType):
-        return "int", column.cast("int")
-    if isinstance(kind, T.LongType):
-        return "long", column
-    if isinstance(kind, T.FloatType | T.DoubleType | T.DecimalType):
-        return "double", column.cast("double")
-    if isinstance(kind, T.BooleanType):
-        return "boolean", column
-    if isinstance(kind, T.StringType):
-        return "string", column
-    if isinstance(kind, T.TimestampType):
-        return "long", F.unix_micros(column)
-    if isinstance(kind, T.DateType):
-        return "long", F.unix_date(column).cast("long") * MICROSECONDS_PER_DAY
-    return None
+def _leaves(path: str, kind: T.DataType) -> Iterator[tuple[str, str]]:
+    """Yield the attributes below a column, as `TableColumn.paths`, with the names of their types."""
+    if isinstance(kind, T.StructType):
+        for field in kind.fields:
+            yield from _leaves(f"{path}.{field.name}", field.dataType)
+    elif isinstance(kind, T.ArrayType):
+        yield from _leaves(path, kind.elementType)
+    elif isinstance(kind, T.MapType):
+        yield from ((f"{path}.", leaf) for _, leaf in _leaves(path, kind.valueType))
+    else:
+        yield f"{path}." if kind.typeName() == "variant" else path, kind.typeName()
 
 
 def _split_lists(lists: pa.ListArray, attributes: tuple[str, ...]) -> Mapping[str, Any]:

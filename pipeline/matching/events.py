@@ -2,14 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, NamedTuple, TypeAlias
 
 import pyarrow as pa
 
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.protocol.batch import Buffer, Payload, payload_from_columns
-from pubsub_cluster.protocol.batch.from_arrow import values_of_arrow
-from pubsub_cluster.protocol.batch.text_columns import Utf8Values
+from pubsub_cluster.protocol.batch.from_arrow import utf8_of_arrow
+
+ID = "__psc_id"
+"""The helper column that carries event ids to the workers."""
+
+FILE_SHIFT = 40
+"""An event without an id of its own is numbered ``file << 40 | row``."""
+
+
+class Events(NamedTuple):
+    """Consecutive events with their ids and, where known, their file and first row in it."""
+
+    payload: Payload
+    ids: pa.Array
+    file: str | None = None
+    first_row: int | None = None
+
+
+BatchReader: TypeAlias = Callable[[Iterable[pa.RecordBatch], Rejects], Iterator[Events]]
+"""Turns a task's input into events, and reports what it cannot read."""
+
+
+def table_events(
+    columns: Mapping[str, Any], ids: pa.Array, file: str | None, first_row: int | None, rejects: Rejects
+) -> Iterator[Events]:
+    """Yield columns as events, or reject them all if a column's type is not supported."""
+    try:
+        payload = column_payload(columns, len(ids))
+    except CallerError as error:
+        rejects.add(file, error.condition, len(ids), ids[0], error.seen)
+    else:
+        yield Events(payload, ids, file, first_row)
 
 
 def column_payload(columns: Mapping[str, Any], count: int) -> Payload:
@@ -34,7 +66,6 @@ def json_payload(texts: pa.Array) -> Payload:
     texts : pyarrow.Array
         Strings; a null is refused as an invalid event.
     """
-    values, _ = values_of_arrow("json", texts.fill_null("null"))
-    assert isinstance(values, Utf8Values)
+    values = utf8_of_arrow(texts.fill_null("null"))
     buffers: list[Buffer] = [values.offsets.tobytes(), values.data.data.cast("B")]
     return Payload({"format": "json", "event_count": len(texts)}, buffers, {})

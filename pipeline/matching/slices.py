@@ -1,52 +1,145 @@
-"""Reads slices of Parquet files by row group and reports unreadable data."""
+"""Reads slices of local Parquet files in a Python worker, by row group."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
+import msgspec
+import numpy as np
 import pyarrow as pa
+import pyarrow.parquet as pq
 
-from pubsub_cluster.pipeline.io.parquet_files import FILE_ERRORS, open_file
 from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, Events, table_events
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 
+EVENTS_ENCODED_MAX = 1 << 16
+"""Events encoded at a time; trades per-column call overhead against memory."""
 
-def read_slice(
-    one: FileSlice, expected: Mapping[str, pa.DataType], rejects: Rejects
-) -> Iterator[tuple[int, pa.Table]]:
-    """Yield the first row number and the table of each row group in a slice.
+NESTED_EVENTS_ENCODED_MAX = 1 << 12
+"""Nested events pass through Python objects, which take far more memory."""
 
-    Parameters
+READ_ERRORS = (pa.ArrowException, OSError, EOFError)
+NOT_PARQUET = "the file cannot be read as Parquet"
+
+
+def open_parquet(path: str) -> pq.ParquetFile:
+    """Open a local file; raises one of `READ_ERRORS`."""
+    # In nanoseconds, the default, Spark's INT96 timestamps overflow after the year 2262.
+    return pq.ParquetFile(pa.OSFile(path), pre_buffer=False, coerce_int96_timestamp_unit="us")
+
+
+def raise_unless_damage(error: BaseException) -> None:
+    """Raise an error again if it is the system's. pyarrow's `OSError` for bad content has no number."""
+    if isinstance(error, MemoryError) or getattr(error, "errno", None) is not None:
+        raise error
+
+
+class SliceReader(NamedTuple):
+    """Turns task numbers into the events of those tasks' slices.
+
+    Attributes
     ----------
-    one : FileSlice
-    expected : mapping of str to pyarrow.DataType
-        Columns that are read; a file without one of them is left out.
-    rejects : Rejects
-        Receives read errors. Only a file's first slice reports errors of the whole file.
+    tasks : sequence of bytes
+        From `pack_tasks`.
+    columns : frozenset of str
+        The attribute columns. A file may lack any of them.
+    event_id : str or None
+        With None, events are numbered.
+    partitions : mapping
+        Values of partition columns, by folder and name.
     """
-    try:
-        file = open_file(one.path)
-    except FILE_ERRORS as error:
-        if one.start == 0:
-            rejects.add(one.path, "the file cannot be read as Parquet", 0, None, error)
-        return
-    with file:
-        lacking = lacking_columns(file.schema_arrow, expected)
-        if lacking:
+
+    tasks: Sequence[bytes]
+    columns: frozenset[str]
+    event_id: str | None
+    partitions: Mapping[str, Mapping[str, object]] = {}
+
+    def __call__(self, numbers: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
+        """Yield events, and add what is damaged to `rejects`."""
+        for batch in numbers:
+            for number in batch.column(0).to_pylist():
+                for one in msgspec.msgpack.decode(self.tasks[number], type=list[FileSlice]):
+                    for first_row, table in self._row_groups(one, rejects):
+                        yield from self._events(table, one, first_row, rejects)
+
+    def _row_groups(self, one: FileSlice, rejects: Rejects) -> Iterator[tuple[int, pa.Table]]:
+        try:
+            file = open_parquet(one.path)
+        except READ_ERRORS as error:
+            raise_unless_damage(error)
             if one.start == 0:
-                rejects.add(one.path, lacking, file.metadata.num_rows)
+                rejects.add(one.path, NOT_PARQUET, 0, None, error)
             return
-        first_row = 0
-        for group in range(file.num_row_groups):
-            rows = file.metadata.row_group(group).num_rows
-            if rows and one.has_rows(first_row, rows, file.metadata.num_rows):
-                try:
-                    table = file.read_row_group(group, columns=list(expected), use_threads=False)
-                except FILE_ERRORS as error:
-                    rejects.add(one.path, "a row group cannot be read", rows, f"row {first_row}", error)
-                else:
-                    yield first_row, table
-            first_row += rows
+        with file:
+            names = [
+                name for name in file.schema_arrow.names if name in self.columns or name == self.event_id
+            ]
+            zoned = _int96_types(file)
+            first_row = 0
+            for group in range(file.num_row_groups):
+                rows = file.metadata.row_group(group).num_rows
+                if rows and one.has_rows(first_row, rows, file.metadata.num_rows):
+                    try:
+                        table = file.read_row_group(group, columns=names, use_threads=False)
+                    except READ_ERRORS as error:
+                        raise_unless_damage(error)
+                        rejects.add(one.path, "a row group cannot be read", rows, f"row {first_row}", error)
+                    else:
+                        for at, name in enumerate(table.schema.names):
+                            if name in zoned and name in names:
+                                table = table.set_column(at, name, table.column(at).cast(zoned[name]))
+                        yield first_row, table
+                first_row += rows
+
+    def _events(self, table: pa.Table, one: FileSlice, first_row: int, rejects: Rejects) -> Iterator[Events]:
+        is_nested = any(map(pa.types.is_nested, table.schema.types))
+        step = NESTED_EVENTS_ENCODED_MAX if is_nested else EVENTS_ENCODED_MAX
+        constants = self.partitions.get(posixpath.dirname(one.path), {})
+        for start in range(0, table.num_rows, step):
+            count = min(step, table.num_rows - start)
+            piece = table.slice(start, count)
+            found = {
+                name: _array(column) for name, column in zip(piece.schema.names, piece.columns, strict=True)
+            }
+            found |= {name: pa.repeat(value, count) for name, value in constants.items()}
+            if self.event_id is None:
+                ids = pa.array(np.arange(count) + (one.file_idx << FILE_SHIFT) + first_row + start)
+            else:
+                ids = found.get(self.event_id, pa.nulls(count))
+            columns = {name: values for name, values in found.items() if name in self.columns}
+            yield from table_events(columns, ids, one.path, first_row + start, rejects)
+
+
+def pack_tasks(tasks: Iterable[Sequence[FileSlice]]) -> list[bytes]:
+    """Encode each task's slices. Every task receives them all, and so decodes only its own."""
+    return list(map(msgspec.msgpack.encode, tasks))
+
+
+def _int96_types(file: pq.ParquetFile) -> dict[str, pa.DataType]:
+    """Return the types of columns with INT96 timestamps, which are in UTC though pyarrow gives no zone."""
+    stored = [file.schema.column(at).physical_type for at in range(file.metadata.num_columns)]
+    if "INT96" not in stored:
+        return {}
+    leaves = iter(stored)
+
+    def zoned(kind: pa.DataType) -> pa.DataType:
+        kind = getattr(kind, "storage_type", kind)
+        if pa.types.is_struct(kind):
+            return pa.struct([field.with_type(zoned(field.type)) for field in kind])
+        if pa.types.is_map(kind):
+            return pa.map_(zoned(kind.key_type), zoned(kind.item_type))
+        if pa.types.is_nested(kind):
+            return pa.list_(zoned(kind.value_type))
+        return pa.timestamp("us", "UTC") if next(leaves) == "INT96" else kind
+
+    return {field.name: kind for field in file.schema_arrow if (kind := zoned(field.type)) != field.type}
+
+
+def _array(column: pa.ChunkedArray) -> pa.Array:
+    return column.chunk(0) if column.num_chunks == 1 else pa.concat_arrays(column.chunks)
 
 
 def lacking_columns(schema: pa.Schema, expected: Mapping[str, pa.DataType]) -> str:

@@ -1,8 +1,8 @@
 """Reads Apache Arrow columns directly from their buffers.
 
 pyarrow is not imported here: a caller with an Arrow array has already loaded it. Numbers, booleans, strings,
-timestamps and dictionaries of these stay arrays; lists, structs and decimals become Python values. Durations
-are rejected, because subscriptions have no way to name their unit.
+timestamps and dictionaries of these stay arrays; lists, structs and maps become nested Python values
+(`arrow_values`). A whole decimal is an exact integer, and any other the nearest double.
 """
 
 from __future__ import annotations
@@ -15,9 +15,11 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.language.errors import CallerError, EventError
+from pubsub_cluster.protocol.batch.arrow_values import json_values
 from pubsub_cluster.protocol.batch.text_columns import Utf8Values
 
 _VIEWS = ("string_view", "binary_view")
+_EXACT_DOUBLE_MAX = 2.0**53
 
 
 def is_arrow(given: Any) -> bool:
@@ -94,7 +96,16 @@ def values_of_arrow(
     valid = None if array.null_count == 0 else array.is_valid().to_numpy(zero_copy_only=False)
     kind = array.type
     if types.is_string(kind) or types.is_large_string(kind):
-        return _texts(array if valid is None else array.fill_null(""), arrow), valid
+        try:
+            array.validate(full=True)
+        except arrow.ArrowInvalid:
+            return json_values(array), None
+        return utf8_of_arrow(array if valid is None else array.fill_null("")), valid
+    if types.is_decimal(kind):
+        # Arrow's own cast to double does not always round to the nearest; parsing text does.
+        doubles = array.cast(arrow.string()).cast(arrow.float64()).fill_null(0).to_numpy()
+        if (np.abs(doubles) < _EXACT_DOUBLE_MAX).all():
+            return doubles.astype(np.int64) if kind.scale <= 0 else doubles, valid
     if types.is_boolean(kind) or types.is_integer(kind) or types.is_floating(kind):
         if types.is_float16(kind):
             array = array.cast(arrow.float32())
@@ -102,15 +113,16 @@ def values_of_arrow(
         return filled.to_numpy(zero_copy_only=False), valid
     if types.is_timestamp(kind) or types.is_date(kind):
         return array.to_numpy(zero_copy_only=False), valid  # in their own unit
-    return array.to_pylist(), None
+    return json_values(array), None
 
 
 def _without_views(kind: Any, arrow: Any) -> Any:
     return arrow.large_string() if str(kind) == "string_view" else arrow.large_binary()
 
 
-def _texts(array: Any, arrow: Any) -> Utf8Values:
-    large = array.cast(arrow.large_string())
+def utf8_of_arrow(array: Any) -> Utf8Values:
+    """Return the buffers of a string array without nulls; they are not validated."""
+    large = array.cast("large_string")
     _, offset_buffer, data_buffer = large.buffers()
     first, stop = large.offset, large.offset + len(large)
     if len(large) == 0 or offset_buffer is None:

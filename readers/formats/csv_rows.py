@@ -51,11 +51,12 @@ def read_csv(source: Source) -> Iterator[Block]:
     if source.head.strip():
         csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
         dialect = dialect_of(source)
-        _check_header(source, dialect)
+        check_header(source, dialect)
         yield from _CsvFile(source, dialect).blocks()
 
 
-def _check_header(source: Source, dialect: CsvDialect) -> None:
+def check_header(source: Source, dialect: CsvDialect) -> None:
+    """Raise `EventError` if the header cannot name the columns."""
     line = dialect.header_line
     if not dialect.has_names:
         raise EventError(

@@ -209,6 +209,13 @@ def map_changes(path: Path) -> MappedChanges:
         return MappedChanges(read_groups(file), file.column("handle"), metadata)
 
 
+def part_tests_any_attribute(path: Path) -> bool:
+    """Return whether a part has an ``ANY ATTRIBUTE`` predicate; raises as `map_part`."""
+    with opened(path, PART_KIND) as file:
+        _check_version(file)
+        return bool((file.column(_CATALOGUE + "predicate_attribute") < 0).any())
+
+
 def part_attributes(path: Path) -> list[str]:
     """Return the attribute names that a part uses, without reading the whole file.
 

@@ -143,5 +143,5 @@ def test_what_cannot_be_matched_is_refused_at_once(spark: SparkSession, place: P
         match_events(frame.select("event_id"), place / "layout")
     with pytest.raises(CallerError, match="has an unsupported type"):
         match_events(frame, place / "layout", event_id="price")
-    with pytest.raises(CallerError, match="no Parquet files"):
+    with pytest.raises(CallerError, match="cannot be found"):
         match_files(spark, [str(place / "nothing")], place / "layout")

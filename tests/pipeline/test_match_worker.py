@@ -21,6 +21,7 @@ from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.pipeline.matching import engine as engines
+from pubsub_cluster.pipeline.matching import slices as slice_reader
 from pubsub_cluster.pipeline.matching import task as match_worker
 from pubsub_cluster.pipeline.matching.engine import PartsEngine, Selection
 from pubsub_cluster.pipeline.matching.events import column_payload, json_payload
@@ -31,7 +32,8 @@ from pubsub_cluster.pipeline.matching.plan import (
     assign_files,
     choose_plan,
 )
-from pubsub_cluster.pipeline.matching.task import FileEvents, MatchOptions, match_slices
+from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
+from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.files.layout_folder import open_folder
 from tests.pipeline.folders import write_folder
@@ -39,7 +41,6 @@ from tests.support.strategies import Case, cases
 from tests.support.vectors import Result, load_vectors, run_vector
 
 PLAIN = MatchOptions(0, True, True)
-TYPES = {"event_id": pa.int64(), "price": pa.int64(), "symbol": pa.string()}
 SUBSCRIPTIONS = (
     {"id": "dear", "owner": "ann", "expr": "price > 100"},
     {"id": "abc", "owner": "bob", "expr": "symbol = 'ABC'"},
@@ -155,8 +156,8 @@ def run_slices(
     generation = open_folder(folder)
     selection = Selection(str(folder), generation.generation, 0, tuple(range(len(generation.parts))))
     numbers = iter([pa.record_batch({"id": pa.array(range(len(units)))})])
-    types = dict(TYPES) if event_id else {name: kind for name, kind in TYPES.items() if name != "event_id"}
-    batches = match_slices(numbers, units, [selection], FileEvents(types, event_id), PLAIN)
+    read = SliceReader(pack_tasks(one for _, one in units), frozenset({"price", "symbol"}), event_id)
+    batches = match_batches(numbers, read, selection, pa.int64(), PLAIN)
     return [row for batch in batches for row in batch.to_pylist()]
 
 
@@ -176,7 +177,7 @@ def expected_rows(numbers: Sequence[int]) -> list[tuple[int, str]]:
 def test_the_slices_of_a_file_are_all_of_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoded: int, called: int
 ) -> None:
-    monkeypatch.setattr(match_worker, "EVENTS_ENCODED_MAX", encoded)
+    monkeypatch.setattr(slice_reader, "EVENTS_ENCODED_MAX", encoded)
     monkeypatch.setattr(match_worker, "EVENTS_PER_CALL_MAX", called)
     write_folder(tmp_path / "layout", SUBSCRIPTIONS, parts=2)
     write_events(tmp_path / "a.parquet")
@@ -201,7 +202,7 @@ def test_what_is_wrong_with_a_file_costs_that_file_alone(tmp_path: Path) -> None
     damaged = bytearray((tmp_path / "good.parquet").read_bytes())
     damaged[4:60] = bytes(56)
     (tmp_path / "damaged.parquet").write_bytes(damaged)
-    names = ("good", "torn", "lacks", "other", "damaged", "absent")
+    names = ("good", "torn", "lacks", "other", "damaged")
     slices = [
         FileSlice(str(tmp_path / f"{name}.parquet"), at, number, number + 1, 2)
         for at, name in enumerate(names)
@@ -213,15 +214,22 @@ def test_what_is_wrong_with_a_file_costs_that_file_alone(tmp_path: Path) -> None
         if row["reject"] is not None:
             one = json.loads(row["reject"])
             told[Path(one["file"]).stem] = (one["rows"], one["reason"])
-    assert set(told) == {"torn", "lacks", "other", "damaged", "absent"}
+    assert set(told) == {"torn", "damaged"}
     assert told["torn"] == (0, "the file cannot be read as Parquet")
-    assert told["lacks"] == (2, "the file has no column price")
-    assert told["other"] == (10, "the column price is string, but int64 in the first file")
     assert told["damaged"] == (3, "a row group cannot be read")
     whole = [(row["event_id"], row["id"]) for row in rows if row["reject"] is None]
     assert sorted(whole) == sorted(
-        expected_rows(range(10)) + [pair for pair in expected_rows(range(10)) if pair[0] >= 3]
+        expected_rows(range(10))
+        + [pair for pair in expected_rows(range(10)) if pair[0] >= 3]
+        + [(1, "abc"), (2, "abc")]
+        + [pair for pair in expected_rows(range(10)) if pair[1] != "dear"]
     )
+
+
+def test_a_vanished_file_fails_the_task(tmp_path: Path) -> None:
+    write_folder(tmp_path / "layout", SUBSCRIPTIONS)
+    with pytest.raises(FileNotFoundError):
+        run_slices(tmp_path / "layout", [(0, [FileSlice(str(tmp_path / "gone.parquet"), 0, 0, 1, 1)])])
 
 
 def test_events_that_break_the_schema_are_counted_by_reason(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -30,15 +31,16 @@ from pubsub_cluster.pipeline.build.statistics import (  # noqa: E402
     count_batches,
     count_events,
     count_files,
-    count_slices,
     merge_parts,
     summarise,
     write_statistics,
 )
-from pubsub_cluster.pipeline.io.parquet_files import find_files  # noqa: E402
 from pubsub_cluster.pipeline.io.rejects import Rejects  # noqa: E402
-from pubsub_cluster.pipeline.matching.columns import ColumnPacking  # noqa: E402
+from pubsub_cluster.pipeline.matching import feeds  # noqa: E402
+from pubsub_cluster.pipeline.matching.columns import ColumnPacking, read_packed  # noqa: E402
+from pubsub_cluster.pipeline.matching.events import ID  # noqa: E402
 from pubsub_cluster.pipeline.matching.plan import assign_files  # noqa: E402
+from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks  # noqa: E402
 from pubsub_cluster.tuner.statistics.frequencies_file import from_bytes  # noqa: E402
 
 if TYPE_CHECKING:
@@ -92,6 +94,7 @@ def one_process(tables: Sequence[tuple[str, int, pa.Table]], schema: Schema = SC
 
 def expected_of(folder: Path) -> Frequencies:
     tables = [(str(folder / f"{number}.parquet"), 0, trades(400 * number, 400)) for number in range(3)]
+    tables.append((str(folder / "narrow.parquet"), 0, trades(6_000, 20).drop_columns(["price"])))
     damaged = str(folder / "damaged.parquet")
     return one_process([*tables, (damaged, 0, trades(5_000, 100)), (damaged, 200, trades(5_200, 100))])
 
@@ -109,11 +112,10 @@ def plain(found: Frequencies) -> Any:
 def check_folder(found: Statistics, folder: Path) -> None:
     expected = expected_of(folder)
     assert plain(found.frequencies) == plain(expected)
-    assert expected.event_count == 1_400 - 140 and "event_id" not in expected.attributes
+    assert expected.event_count == 1_420 - 142 and "event_id" not in expected.attributes
     assert expected.attributes["side"].totals.numbers == expected.event_count  # ranks
     told = {(Path(line["file"]).name, line["reason"]): line for line in found.rejects}
     assert told["text.parquet", "the file cannot be read as Parquet"]["rows"] == 0
-    assert told["narrow.parquet", "the file has no column price"]["rows"] == 20
     group = told["damaged.parquet", "a row group cannot be read"]
     assert (group["rows"], group["first"]) == (100, "row 100")
     stolen = [line for (name, _), line in told.items() if name == "0.parquet"]
@@ -123,15 +125,16 @@ def check_folder(found: Statistics, folder: Path) -> None:
 
 def test_slices_of_files_are_counted_as_one_process_counts(folder: Path) -> None:
     """However the files are dealt to tasks; what cannot be read costs itself alone."""
-    files = find_files([str(folder)])
-    expected = {name: files.schema().field(name).type for name in files.schema().names if name != "event_id"}
+    sizes = {str(path): path.stat().st_size for path in folder.iterdir()}
+    columns = frozenset(trades(0, 1).schema.names) - {"event_id"}
     for cores in (1, 1_000):
-        dealt = [one for mine in assign_files(files.sizes, cores) for one in mine]
+        dealt = [one for mine in assign_files(sizes, cores) for one in mine]
         tasks = [
             [one._replace(start=number, stop=number + 1, size=2)] for one in dealt for number in range(2)
         ]
         parts = [
-            next(count_slices(iter([numbers(task)]), tasks, expected, SCHEMA)) for task in range(len(tasks))
+            next(count_batches(iter([numbers(task)]), SliceReader(pack_tasks(tasks), columns, None), SCHEMA))
+            for task in range(len(tasks))
         ]
         (row,) = next(merge_parts(iter(parts))).to_pylist()
         rejects = Rejects()
@@ -148,7 +151,7 @@ def test_batches_of_any_size_are_counted_alike() -> None:
     where = ColumnPacking({"long": ("a", "b")}, ("c",))
     pairs = pa.array([[n % 3, None if n % 2 else n % 5] for n in range(100)], pa.list_(pa.int64()))
     columns = {
-        "event_id": pa.array([0] * 100),
+        ID: pa.array([0] * 100),
         "long": pairs,
         "_own0": pa.array([[n % 4, 7] for n in range(100)]),
     }
@@ -156,7 +159,7 @@ def test_batches_of_any_size_are_counted_alike() -> None:
     found = []
     for size in (1, 7, 100):
         batches = [batch.slice(first, size) for first in range(0, 100, size)]
-        (row,) = next(count_batches(iter(batches), where, Schema())).to_pylist()
+        (row,) = next(count_batches(iter(batches), partial(read_packed, where), Schema())).to_pylist()
         found.append(plain(from_bytes(row["frequencies"])))
     assert found[0] == found[1] == found[2] and found[0][0] == 100
     totals = {name: mine[0] for name, mine in found[0][1].items()}
@@ -166,9 +169,8 @@ def test_batches_of_any_size_are_counted_alike() -> None:
 def test_events_of_a_type_that_cannot_be_carried_are_told(tmp_path: Path) -> None:
     path = tmp_path / "binary.parquet"
     pq.write_table(pa.table({"a": [b"\xff", b"x"]}), path)
-    files = find_files([str(path)])
-    tasks = assign_files(files.sizes, 1)
-    (row,) = next(count_slices(iter([numbers(0)]), tasks, {"a": pa.binary()}, Schema())).to_pylist()
+    read = SliceReader(pack_tasks(assign_files({str(path): 1}, 1)), frozenset("a"), None)
+    (row,) = next(count_batches(iter([numbers(0)]), read, Schema())).to_pylist()
     assert from_bytes(row["frequencies"]).event_count == 0 and len(row["rejects"]) == 1
 
 
@@ -193,7 +195,7 @@ def test_a_job_over_files_finds_what_one_process_finds(
 ) -> None:
     check_folder(count_files(spark, [str(folder)], SCHEMA), folder)
     monkeypatch.setattr(
-        statistics, "assign_files", lambda sizes, *_: [assign_files({one: 0}, 1)[0] for one in sizes]
+        feeds, "assign_files", lambda sizes, *_: [assign_files({one: 0}, 1)[0] for one in sizes]
     )
     monkeypatch.setattr(statistics, "PARTS_MERGED", 3)  # the driver gets what two tasks have merged
     check_folder(count_files(spark, [str(folder)], SCHEMA), folder)
@@ -228,7 +230,7 @@ def test_the_command_writes_what_the_tuner_takes_and_tells_the_rest(
     lines = {line["attribute"]: line for line in told["attributes"]}
     assert {value for value, _ in lines["side"]["top"]} == {"buy", "sell"} and lines["side"]["exact"]
     assert plain(read_frequencies(output / STATISTICS_FILE).frequencies) == plain(expected_of(folder))
-    assert "narrow.parquet: 20 rows: the file has no column price" in done.stderr
+    assert "text.parquet: 0 rows: the file cannot be read as Parquet" in done.stderr
     monkeypatch.setenv("COLUMNS", "200")
     text = page(told["attributes"])
     assert "'S5' 6.59 %" in text and "exact" in text and "0.25 22.2 %" in text

@@ -1,0 +1,64 @@
+"""Reads whole CSV files as events in a Python worker."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+import numpy as np
+import pyarrow as pa
+
+from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files
+from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.documents import NdjsonReader, with_members
+from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, Events, table_events
+from pubsub_cluster.readers.blocks import BadLine, Block
+from pubsub_cluster.readers.formats.csv_rows import read_csv
+from pubsub_cluster.readers.options import ReadOptions
+
+
+class CsvReader(NamedTuple):
+    """Turns the lines of `csv_files.whole_files` into events.
+
+    Attributes
+    ----------
+    options : ReadOptions
+    lines : NdjsonReader
+        Has the id column and the columns to drop.
+    file_numbers : mapping of str to int
+        Without an id column, events are numbered by file and line.
+    """
+
+    options: ReadOptions
+    lines: NdjsonReader
+    file_numbers: Mapping[str, int]
+
+    def __call__(self, batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
+        """Yield events, and add bad rows and files to `rejects`."""
+
+        def reject(bad: BadLine) -> None:
+            rejects.add(bad.path, _reason(bad.error), 1, f"line {bad.line}", bad.error.seen)
+
+        for file in csv_files(batches):
+            try:
+                for block in read_csv(file.source(self.options, reject)):
+                    yield from self._events(file, block, rejects)
+            except EventError as error:
+                rejects.add(file.path, _reason(error), 0, None, error.seen)
+
+    def _events(self, file: CsvFile, block: Block, rejects: Rejects) -> Iterator[Events]:
+        ids = pa.array(np.array(block.numbers) - 1 + (self.file_numbers.get(file.path, 0) << FILE_SHIFT))
+        if block.table is None:
+            yield self.lines.events(with_members(block.lines, file.partition), ids, file.path)
+            return
+        columns = {name: block.table.column(name).combine_chunks() for name in block.table.schema.names}
+        columns |= {name: pa.repeat(value, len(ids)) for name, value in file.partition.items()}
+        if self.lines.event_id is not None:
+            ids = columns.get(self.lines.event_id, pa.nulls(len(ids))).cast(pa.string())
+        kept = {name: values for name, values in columns.items() if name not in self.lines.drop}
+        yield from table_events(kept, ids, file.path, None, rejects)
+
+
+def _reason(error: PubSubError) -> str:
+    return f"{error.condition}. {error.remedy}" if error.remedy else error.condition

@@ -1,0 +1,110 @@
+"""Reads JSON documents in a Python worker: a column of them, or the lines of NDJSON files."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+import pyarrow as pa
+
+from pubsub_cluster.language.documents import decode_json, repair_json
+from pubsub_cluster.pipeline.io.batches import by_file, partition_values
+from pubsub_cluster.pipeline.io.frames import LINE
+from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.events import ID, Events, json_payload
+from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, payload_from_documents
+
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def read_documents(batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
+    """Yield the events of batches with the columns `ID` and `LINE`."""
+    for batch in batches:
+        yield Events(json_payload(batch.column(LINE)), batch.column(ID))
+
+
+class NdjsonReader(NamedTuple):
+    """Turns lines into events. Blank lines are skipped, and partition columns become members.
+
+    Attributes
+    ----------
+    event_id : str or None
+        The member with the id, which is read as text. With None, the column `ID` has the ids.
+    drop : set of str
+        Members to remove.
+    """
+
+    event_id: str | None
+    drop: set[str]
+
+    def __call__(self, batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
+        """Yield events. The engine reports malformed lines."""
+        for file, batch in by_file(batches):
+            lines = batch.column(LINE).to_pylist()
+            kept = [at for at, line in enumerate(lines) if line and not line.isspace()]
+            if not kept:
+                continue
+            lines = with_members([lines[at] for at in kept], partition_values(batch))
+            yield self.events(lines, batch.column(ID).take(kept) if self.event_id is None else None, file)
+
+    def events(self, lines: list[bytes], numbers: pa.Array, file: str | None) -> Events:
+        """Return lines as events; `numbers` are their ids if there is no id member."""
+        name = self.event_id
+        ids = numbers if name is None else pa.array(list(map(_id_reader(name), lines)), pa.string())
+        if self.drop:
+            lines = list(map(self._without_dropped, lines))
+        return Events(payload_from_documents("json", lines), ids, file)
+
+    def _without_dropped(self, line: bytes) -> bytes:
+        members = _decoded(line, _members)
+        if members is None:
+            return line
+        return msgspec.json.encode({name: raw for name, raw in members.items() if name not in self.drop})
+
+
+def with_members(lines: list[bytes], members: dict[str, Any]) -> list[bytes]:
+    """Append members to JSON objects without parsing them; a malformed line stays malformed."""
+    if not members:
+        return lines
+    tail = msgspec.json.encode(members)[1:]
+
+    def extended(line: bytes) -> bytes:
+        text = line.strip()
+        if not text.endswith(b"}"):
+            return line
+        head = text[:-1].rstrip()
+        return head + (tail if head == b"{" else b"," + tail)
+
+    return list(map(extended, lines))
+
+
+@functools.cache
+def _id_reader(name: str) -> Callable[[bytes], str | None]:
+    """Return a function that finds a line's id: a member, or a dotted path to one."""
+
+    def shown(value: Any) -> str | None:
+        return str(value) if type(value) in (str, int) else None
+
+    def by_path(line: bytes) -> str | None:
+        value = _decoded(line, decode_json)
+        for step in [name] if isinstance(value, dict) and name in value else name.split("."):
+            value = value.get(step) if isinstance(value, dict) else None
+        return shown(value)
+
+    if not name.replace("-", "_").isidentifier():
+        return by_path
+    # A struct of one field lets the decoder skip all other members.
+    decode = msgspec.json.Decoder(msgspec.defstruct("Id", [("id", Any, None)], rename={"id": name})).decode
+    return lambda line: shown(getattr(_decoded(line, decode), "id", None))
+
+
+def _decoded(line: bytes, decode: Callable[[bytes], Any]) -> Any:
+    try:
+        try:
+            return decode(line)
+        except msgspec.DecodeError:
+            return decode(repair_json(line))
+    except DECODE_ERRORS:
+        return None

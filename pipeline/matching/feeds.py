@@ -1,0 +1,266 @@
+"""Chooses how events get from their source to the Python workers.
+
+A feed is a DataFrame and the function that turns its Arrow batches into events. On the *spark* route the
+DataFrame holds the rows. On the *direct* route it holds task numbers, and the workers read the files.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+from pyspark.sql import Column, DataFrame, SparkSession
+from pyspark.sql import functions as F
+from pyspark.sql import types as T
+
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
+from pubsub_cluster.pipeline.io.csv_files import survey_csv, whole_files
+from pubsub_cluster.pipeline.io.frames import LINE, read_frames
+from pubsub_cluster.pipeline.io.listing import Listing
+from pubsub_cluster.pipeline.io.partitions import partition_value
+from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, ROW, column_named, numbered, plain_file
+from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns, read_packed
+from pubsub_cluster.pipeline.matching.csv_events import CsvReader
+from pubsub_cluster.pipeline.matching.documents import NdjsonReader, read_documents
+from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, BatchReader, Events
+from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
+from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
+from pubsub_cluster.pipeline.matching.plan import assign_files
+from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
+from pubsub_cluster.readers.options import ReadOptions
+
+ROUTES = ("auto", "spark")
+_NAMES_SHOWN_MAX = 20
+
+
+class Feed(NamedTuple):
+    """A DataFrame, and the function that reads its batches in a worker."""
+
+    frame: DataFrame
+    read: BatchReader
+
+
+class EventInput(NamedTuple):
+    """The events of a job, ready to be read.
+
+    Attributes
+    ----------
+    feeds : list of Feed
+    id_type : DataType
+    needs : Needs
+    columns : list of TableColumn, or None
+        None for JSON documents, which have no fixed columns.
+    route, reason : str
+        ``direct`` or ``spark``, and why.
+    notes : tuple of str
+        What the user should know about how the files are read.
+    places : tuple of str
+        The files and folders that are read, where the feeds may not tell.
+    task_count : int or None
+        Known on the direct route.
+    """
+
+    feeds: list[Feed]
+    id_type: T.DataType
+    needs: Needs
+    columns: list[TableColumn] | None
+    route: str = "spark"
+    reason: str = "it is a DataFrame"
+    notes: tuple[str, ...] = ()
+    places: tuple[str, ...] = ()
+    task_count: int | None = None
+
+    @property
+    def warnings(self) -> list[str]:
+        """The notes, and a line about attributes without a column."""
+        missing = self.without_column
+        line = f"{len(missing):,} attribute(s) of the subscriptions have no column: "
+        return [*self.notes, *([line + ", ".join(missing[:_NAMES_SHOWN_MAX])] if missing else [])]
+
+    @property
+    def without_column(self) -> list[str]:
+        """The subscriptions' attributes that are missing in every event."""
+        return [] if self.columns is None else self.needs.without_column(self.columns)
+
+    def check_columns(self) -> None:
+        """Raise `CallerError` if the table and the subscriptions have no attribute in common."""
+        needs = self.needs
+        is_checked = needs.attributes and not needs.everything and needs.id_kind is None
+        if is_checked and len(self.without_column) == len(needs.attributes):
+            raise CallerError(
+                "no event column matches an attribute used by the subscriptions",
+                seen=_names(self.columns or []),
+                limit=self.without_column[:_NAMES_SHOWN_MAX],
+                remedy="Rename the columns: pipeline prepare events --map OLD=NEW",
+            )
+
+    def summary(self) -> dict[str, Any]:
+        """Return the route, the reason for it and the use of the columns, as plain JSON."""
+        read = None if self.columns is None else _names(filter(self.needs.keeps, self.columns))
+        return {
+            "route": self.route,
+            "reason": self.reason,
+            "columns": read,
+            "without_column": self.without_column,
+            "notes": list(self.notes),
+        }
+
+
+def frame_input(events: DataFrame, needs: Needs, json: str | None = None) -> EventInput:
+    """Return the input of a DataFrame with a column per attribute, or with documents in the column `json`."""
+    columns = columns_of(events)
+    id_type = _id_type(columns, needs)
+    if needs.event_id is not None and not isinstance(events.schema[needs.event_id].dataType, T.NullType):
+        id_type = events.schema[needs.event_id].dataType
+    ids = _ids(events, needs)
+    if json is None:
+        return EventInput([_table_feed(events.withColumn(ID, ids), needs)], id_type, needs, columns)
+    documents = events.select(ids.alias(ID), F.col(json).cast("string").alias(LINE))
+    return EventInput([Feed(documents, read_documents)], id_type, needs, None)
+
+
+def listed_input(
+    spark: SparkSession,
+    listing: Listing,
+    needs: Needs,
+    *,
+    route: str = "auto",
+    tasks: int | None = None,
+    options: Mapping[str, str] | None = None,
+    csv: ReadOptions | None = None,
+    with_ids: bool = True,
+) -> EventInput:
+    """Return the input of files or tables; see `match_files` for the options.
+
+    Without `with_ids`, events that have no id column are not numbered, which may take a second pass.
+    """
+    if route not in ROUTES:
+        raise CallerError("unknown route", seen=route, limit=list(ROUTES))
+    footers = read_footers(listing, needs) if route == "auto" and not options else "the options ask for it"
+    if isinstance(footers, Footers):
+        found = _direct_input(spark, listing, footers, needs, tasks)
+    else:
+        frames, listing = read_frames(spark, listing, needs.schema, options)
+        if needs.id_kind is None:
+            listing.check_readable()
+        if listing.format == "csv":
+            found = _csv_input(frames, listing, needs, csv or ReadOptions())
+        else:
+            if needs.event_id is None:
+                frames = [
+                    _number(one, listing) if with_ids else one.withColumn(ID, F.lit(0)) for one in frames
+                ]
+            found = (_ndjson_input if listing.format == "ndjson" else _table_input)(frames, needs)
+        found = found._replace(reason=footers)
+    if listing.bad or not found.feeds:
+        found.feeds.append(Feed(spark.range(0, 1, 1, 1), partial(_report, listing.bad)))
+    return found._replace(notes=(*listing.notes, *found.notes), places=listing.places)
+
+
+def _direct_input(
+    spark: SparkSession, listing: Listing, footers: Footers, needs: Needs, tasks: int | None
+) -> EventInput:
+    id_type = _id_type(footers.columns, needs)
+    cores = int(spark.conf.get("spark.sql.shuffle.partitions", "2") or 2)
+    assigned = assign_files(footers.sizes, cores, tasks)
+    folders = {posixpath.dirname(file): one.values for file, one in listing.files.items() if one.values}
+    partitions = {
+        folder: {name: partition_value(text, footers.partition_types[name]) for name, text in texts.items()}
+        for folder, texts in folders.items()
+    }
+    kept = frozenset(_names(filter(needs.keeps, footers.columns)))
+    read = SliceReader(pack_tasks(assigned), kept, needs.event_id, partitions)
+    feed = Feed(spark.range(0, len(assigned), 1, max(len(assigned), 1)), read)
+    return EventInput(
+        [feed], id_type, needs, footers.columns, "direct", "it is local Parquet", task_count=len(assigned)
+    )
+
+
+def _table_input(frames: list[DataFrame], needs: Needs) -> EventInput:
+    columns = [column for frame in frames for column in columns_of(frame)]
+    id_type = _id_type(columns, needs)
+    if needs.event_id is not None:
+        frames = [frame.withColumn(ID, _ids(frame, needs)) for frame in frames]
+    return EventInput([_table_feed(frame, needs) for frame in frames], id_type, needs, columns)
+
+
+def _table_feed(frame: DataFrame, needs: Needs) -> Feed:
+    packed, where = pack_columns(frame, _names(filter(needs.keeps, columns_of(frame))))
+    return Feed(packed, partial(read_packed, where))
+
+
+def _ndjson_input(frames: list[DataFrame], needs: Needs) -> EventInput:
+    read = NdjsonReader(needs.event_id, needs.drop)
+    feeds = [Feed(frame.drop(BLOCK, INDEX, ROW), read) for frame in frames]
+    return EventInput(feeds, T.LongType() if needs.event_id is None else T.StringType(), needs, None)
+
+
+def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options: ReadOptions) -> EventInput:
+    name, texts = needs.event_id, tuple(options.text_columns)
+    if name is not None and name not in needs.attributes and needs.schema.get(name) is None:
+        texts += (name,)  # an id such as 1e5 or 1.10 must stay as it is written
+    options = dataclasses.replace(options, schema=needs.schema, text_columns=texts)
+    survey = survey_csv(frames, options)
+    if needs.id_kind is None:
+        listing.without(survey.bad).check_readable()
+    columns = [TableColumn(one, "string", (one,), False) for one in survey.columns]
+    read = CsvReader(options, NdjsonReader(name, needs.drop), listing.file_numbers() if name is None else {})
+    feeds = [Feed(whole_files(frame, len(listing.files)), read) for frame in frames]
+    return EventInput(feeds, _id_type(columns, needs), needs, columns, notes=tuple(survey.notes))
+
+
+def _ids(frame: DataFrame, needs: Needs) -> Column:
+    name = needs.event_id
+    return column_named(name) if name is not None and name in frame.columns else F.lit(None).cast("long")
+
+
+def _number(frame: DataFrame, listing: Listing) -> DataFrame:
+    """Add ids made of the file's number and the row's."""
+    if FILE not in frame.columns:
+        raise CallerError("the rows of a table have no order to number them by", remedy="Give --event-id.")
+    if ROW not in frame.columns:
+        frame = numbered(frame, frame, FILE, ROW)
+    numbers = frame.sparkSession.createDataFrame(
+        list(listing.file_numbers().items()), f"{FILE}_ string, {ID} long"
+    )
+    joined = frame.join(F.broadcast(numbers), plain_file() == F.col(f"{FILE}_"), "left").drop(f"{FILE}_")
+    return joined.withColumn(ID, F.shiftleft(ID, FILE_SHIFT) + F.col(ROW) - 1)
+
+
+def _id_type(columns: Sequence[TableColumn], needs: Needs) -> T.DataType:
+    if needs.id_kind is not None:
+        return T.StringType() if needs.id_kind == "string" else T.LongType()
+    event_id = needs.event_id
+    kinds = {column.kind for column in columns if column.name == event_id}
+    if event_id is not None and not kinds:
+        raise CallerError(
+            "the event id column is missing",
+            seen=_names(columns),
+            limit=event_id,
+            remedy="Name another with `event_id` (--event-id). For files, None ('') numbers the events.",
+        )
+    if others := kinds - {"long", "string", "void"}:
+        raise CallerError(
+            f"the event id column {event_id!r} has an unsupported type",
+            seen=min(others),
+            limit="an integer type or string",
+            remedy="Cast it.",
+        )
+    return T.StringType() if "string" in kinds else T.LongType()
+
+
+def _names(columns: Iterable[TableColumn]) -> list[str]:
+    return list(dict.fromkeys(column.name for column in columns))
+
+
+def _report(bad: Sequence[BadFile], batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
+    for _ in batches:
+        for file, cause in bad:
+            rejects.add(file, UNREADABLE, 0, None, cause)
+    return iter(())

@@ -1,0 +1,95 @@
+"""Decides from Parquet footers whether Python workers can read files themselves and get Spark's rows."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from pubsub_cluster.pipeline.io.bad_files import BadFile
+from pubsub_cluster.pipeline.io.listing import Listing
+from pubsub_cluster.pipeline.io.partitions import partition_types
+from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
+from pubsub_cluster.pipeline.matching.slices import READ_ERRORS, open_parquet, raise_unless_damage
+
+_SPARK_KEY = b"org.apache.spark."
+_READ_DIFFERENTLY = ("binary", "large_binary", "duration", "extension")
+"""Types whose meaning depends on Spark's settings or on metadata that only Arrow reads."""
+
+
+class Footers(NamedTuple):
+    """The files' sizes by path, their distinct columns, and the types of their partition columns."""
+
+    sizes: dict[str, int]
+    columns: list[TableColumn]
+    partition_types: dict[str, str]
+
+
+def read_footers(listing: Listing, needs: Needs) -> Footers | str:
+    """Return what direct reading needs to know, or the reason why Spark must read the input."""
+    if listing.format != "parquet":
+        return "it is not plain Parquet"
+    if not all(map(os.path.isfile, listing.files)):
+        return "only Spark has access to this storage"
+    types = partition_types(listing.files.values(), needs.schema)
+    columns = dict.fromkeys(TableColumn(name, kind, (name,), False) for name, kind in types.items())
+    if any(column.kind == "timestamp" and needs.keeps(column) for column in columns):
+        return "a partition column is in Spark's time zone"
+    bad, previous = [], None
+    for path in listing.files:
+        try:
+            with open_parquet(path) as file:
+                schema, metadata = file.schema_arrow, file.metadata.metadata or {}
+                if (schema, metadata) == previous:
+                    continue
+                if reason := _needs_spark(file, metadata, needs):
+                    return f"{path} has {reason}"
+        except READ_ERRORS as error:
+            raise_unless_damage(error)
+            bad.append(BadFile(path, str(error)))
+            continue
+        previous = schema, metadata
+        columns |= dict.fromkeys(map(_described, schema))
+    if needs.id_kind is None:
+        listing.without(bad).check_readable()
+    return Footers({path: os.path.getsize(path) for path in listing.files}, list(columns), types)
+
+
+def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Needs) -> str:
+    if re.search(
+        rb'ype":"(variant|interval|udt)', metadata.get(_SPARK_KEY + b"sql.parquet.row.metadata", b"")
+    ):
+        return "a VARIANT, interval or user-defined column"
+    kept = [field for field in file.schema_arrow if needs.keeps(_described(field))]
+    leaves = [kind for field in kept for _, kind in _leaves(field.name, field.type)]
+    is_legacy = any(key.startswith(_SPARK_KEY + b"legacy") for key in metadata)
+    is_legacy |= metadata.get(_SPARK_KEY + b"version", b"").startswith(b"2.")
+    if is_legacy and any(map(pa.types.is_temporal, leaves)):
+        return "dates in Spark's legacy calendar"
+    unlike = (kind for kind in leaves if str(kind).startswith(_READ_DIFFERENTLY))
+    return next((f"a column of type {kind}" for kind in unlike), "")
+
+
+def _described(field: pa.Field) -> TableColumn:
+    plain = field.type.value_type if pa.types.is_dictionary(field.type) else field.type
+    names = {"large_string": "string", "string_view": "string", "null": "void"}
+    kind = "long" if pa.types.is_integer(plain) else names.get(str(plain), str(plain))
+    leaves = list(_leaves(field.name, field.type))
+    has_floats = any(pa.types.is_floating(leaf) for _, leaf in leaves)
+    return TableColumn(field.name, kind, tuple(path for path, _ in leaves), has_floats)
+
+
+def _leaves(path: str, kind: pa.DataType) -> Iterator[tuple[str, pa.DataType]]:
+    if pa.types.is_struct(kind):
+        for field in kind:
+            yield from _leaves(f"{path}.{field.name}", field.type)
+    elif pa.types.is_map(kind):
+        yield from ((f"{path}.", leaf) for _, leaf in _leaves(path, kind.item_type))
+    elif hasattr(kind, "value_type"):  # any list, or a dictionary
+        yield from _leaves(path, kind.value_type)
+    else:
+        yield path, kind
