@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import difflib
 import importlib
+import warnings
 from typing import Any
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, discard_stdout, note, reported_os_error, reporting
 from pubsub_cluster.cli.interrupts import run_interruptibly
+from pubsub_cluster.language.user_warnings import PubSubWarning
 
 COMMANDS: dict[str, str] = {
     "start": "pubsub_cluster.cli.cluster.start:start",
@@ -82,7 +84,8 @@ class LazyGroup(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command with uniform error reporting."""
-        with reporting(ctx):
+        # Commands print refusals and findings themselves, with file names and line numbers.
+        with reporting(ctx), warnings.catch_warnings(action="ignore", category=PubSubWarning):
             return super().invoke(ctx)
 
 

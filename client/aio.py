@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import Any, overload
 
 from pubsub_cluster.client.batches.encoding import Batch
+from pubsub_cluster.client.changes import Validity
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -220,7 +221,7 @@ class AsyncClient(Calls):
         ids: bool = False,
         batch_id: str | None = None,
         at: int | None = None,
-        valid_until: int | None = None,
+        valid_until: Validity | None = None,
         on_answer: Callable[[AsyncPending], None] | None = None,
     ) -> AsyncPending:
         """Like `Client.publish_soon`; await the returned object for the matches.

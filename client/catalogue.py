@@ -22,6 +22,7 @@ from pubsub_cluster.client.changes import (
     subscription_from,
     with_restart_remedy,
 )
+from pubsub_cluster.client.reporting import report_findings
 from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.errors import (
@@ -124,8 +125,12 @@ class _Parts:
             yield good[start:stop], _joined(encoded[start:stop])
 
 
-def _subscriptions(results: list[dict[str, Any] | PubSubError]) -> list[Subscription | PubSubError]:
-    return [r if isinstance(r, PubSubError) else subscription_from(r) for r in results]
+def _subscriptions(
+    results: list[dict[str, Any] | PubSubError], reported: set[str]
+) -> list[Subscription | PubSubError]:
+    made = [r if isinstance(r, PubSubError) else subscription_from(r) for r in results]
+    report_findings(made, reported)
+    return made
 
 
 def _listed(ids: Iterable[str]) -> list[str]:
@@ -188,17 +193,19 @@ class CatalogueCalls:
         """Create subscriptions and yield lists of results in order, as they arrive."""
         more = {} if retained == RETAINED_DEFAULT else {"retained": retained}
         named = map(self.named, items)
+        reported: set[str] = set()
         async with aclosing(self._change(Op.SUBSCRIBE, named, SUBSCRIBE_ITEM_FIELDS, more)) as found:
             async for results in found:
-                yield _subscriptions(results)
+                yield _subscriptions(results, reported)
 
     async def update(
         self, items: Iterable[Mapping[str, Any]]
     ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
         """Replace subscriptions; yields like `subscribe`."""
+        reported: set[str] = set()
         async with aclosing(self._change(Op.UPDATE, items, UPDATE_ITEM_FIELDS)) as found:
             async for results in found:
-                yield _subscriptions(results)
+                yield _subscriptions(results, reported)
 
     async def _change(
         self,

@@ -10,7 +10,8 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from datetime import date
+from typing import Any, TypeAlias
 
 import msgspec
 import orjson
@@ -23,6 +24,8 @@ from pubsub_cluster.language.errors import (
     WindowError,
     error_from_dict,
 )
+from pubsub_cluster.language.lint.findings import Finding, findings_from_json
+from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.messages import Fields, Message, check_field_names
 
 
@@ -33,6 +36,8 @@ class Keep(enum.Enum):
 
 
 KEEP = Keep.KEEP
+Validity: TypeAlias = int | date | str
+"""Microseconds since the epoch, an aware `datetime`, a date (midnight UTC) or RFC 3339 text."""
 # One request of this many items keeps a cluster busy for a fraction of a second and a progress bar moving.
 ITEMS_PER_REQUEST = 2_000
 
@@ -79,6 +84,8 @@ class Subscription:
         True when it can never match, by its own constants or by the schema.
     retained : Retained
         Events that were accepted before it was made and are still valid; always none after an update.
+    warnings : tuple of Finding
+        Likely mistakes. They are also issued as `SubscriptionWarning`, once per kind and call.
     """
 
     id: str
@@ -86,6 +93,7 @@ class Subscription:
     clauses: int
     never: bool
     retained: Retained = field(default=NOTHING_RETAINED, compare=False, repr=False)
+    warnings: tuple[Finding, ...] = field(default=(), compare=False, repr=False)
 
 
 def expression_json(expression: Any) -> bytes:
@@ -132,6 +140,8 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     check_field_names("an item", item.keys(), fields)
     body = dict(item)
     for name in ("valid_from", "valid_until"):
+        if name in body:
+            body[name] = validity_us(name, body[name])
         if isinstance(body.get(name), float):  # JSON says null for a NaN, and that is unbounded
             raise WindowError(f"{name} is not an integer of microseconds since the epoch", seen=body[name])
     body["expr"] = orjson.Fragment(expression_json(body["expr"]))
@@ -162,6 +172,8 @@ def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_
         if type(item) is not dict or not required <= item.keys() <= allowed:
             return None
         if type(item["expr"]) not in _CARRIED:
+            return None
+        if type(item.get("valid_from", 0)) is not int or type(item.get("valid_until", 0)) is not int:
             return None
     try:
         data = orjson.dumps(items)
@@ -206,10 +218,9 @@ def subscription_from(result: Mapping[str, Any]) -> Subscription:
     """Return the subscription that a good result describes."""
     try:
         made = (result["id"], result["handle"], result["clauses"], result["never"])
-        return (
-            Subscription(*made, _retained(result["retained"]))
-            if "retained" in result
-            else Subscription(*made)
+        retained = _retained(result["retained"]) if "retained" in result else NOTHING_RETAINED
+        return Subscription(
+            *made, retained, findings_from_json(result["warnings"]) if "warnings" in result else ()
         )
     except KeyError as error:
         raise ProtocolError("a result lacks a field", seen=sorted(result), limit=str(error)) from None

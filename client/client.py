@@ -15,6 +15,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.blocking import each, run
+from pubsub_cluster.client.changes import Validity
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -143,7 +144,7 @@ class Client:
         ids: bool = False,
         batch_id: str | None = None,
         at: int | None = None,
-        valid_until: int | None = None,
+        valid_until: Validity | None = None,
         on_answer: Callable[[Pending], None] | None = None,
     ) -> Pending:
         """Publish a batch without waiting for the reply.

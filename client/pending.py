@@ -12,6 +12,7 @@ from typing import Any
 from pubsub_cluster.client.batches.encoding import Publication
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.matches import Matches, matches_from_reply
+from pubsub_cluster.client.reporting import report_refused
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 
@@ -37,12 +38,12 @@ class _BasePending:
         """The `time.monotonic` time of completion, or None while pending."""
         return self._request.finished_at_s
 
-    async def _result(self) -> Matches:
+    async def _result(self, strict: bool = False) -> Matches:
         if self._matches is None:
             asked = self._publication
             reply = await self._session.wait(self._request)
             self._matches = matches_from_reply(reply, asked.answer, asked.with_ids, asked.refused)
-        return self._matches
+        return report_refused(self._matches, strict)
 
 
 class Pending(_BasePending):
@@ -50,15 +51,17 @@ class Pending(_BasePending):
 
     __slots__ = ()
 
-    def result(self) -> Matches:
+    def result(self, *, strict: bool = False) -> Matches:
         """Return the matches, waiting until the request's timeout if necessary.
+
+        Refused events give a warning, or an error with `strict`.
 
         Raises
         ------
         LimitError, PoisonBatchError, ReplyTimeoutError, PubSubError
             As `Client.publish`; also when the client was closed before the answer came.
         """
-        return run(self._result())
+        return run(self._result(strict))
 
 
 class AsyncPending(_BasePending):
@@ -66,9 +69,9 @@ class AsyncPending(_BasePending):
 
     __slots__ = ()
 
-    async def result(self) -> Matches:
+    async def result(self, *, strict: bool = False) -> Matches:
         """Return the matches, as `Pending.result`."""
-        return await self._result()
+        return await self._result(strict)
 
     def __await__(self) -> Generator[Any, None, Matches]:
         """Wait for the matches."""

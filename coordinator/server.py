@@ -127,6 +127,7 @@ class Coordinator:
         given_schema = self.config.schema
         self.config = config = with_stored_schema(resources.config, self.store)
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
+        self.registry.linter.real_clock = not config.injected_clock
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
         self.layouts = LayoutReports()

@@ -34,8 +34,10 @@ if TYPE_CHECKING:
         WindowError,
     )
     from pubsub_cluster.language.limits import Limits
+    from pubsub_cluster.language.lint.findings import Finding
     from pubsub_cluster.language.schema import Attribute, Schema
     from pubsub_cluster.language.syntax.python_form import any_attribute, attr
+    from pubsub_cluster.language.user_warnings import PubSubWarning, RefusedEventWarning, SubscriptionWarning
 
 __all__ = [
     "AsyncClient",
@@ -50,6 +52,7 @@ __all__ = [
     "Engine",
     "EventError",
     "ExpressionError",
+    "Finding",
     "LimitError",
     "Limits",
     "Matches",
@@ -58,6 +61,8 @@ __all__ = [
     "PoisonBatchError",
     "ProtocolError",
     "PubSubError",
+    "PubSubWarning",
+    "RefusedEventWarning",
     "ReplyTimeoutError",
     "Schema",
     "SchemaConflictError",
@@ -65,6 +70,7 @@ __all__ = [
     "StartError",
     "StoreError",
     "Subscription",
+    "SubscriptionWarning",
     "TextSyntaxError",
     "UnknownIdError",
     "WindowError",
@@ -85,6 +91,7 @@ _HOMES = {
     "Engine": "embedded",
     "EventError": "language.errors",
     "ExpressionError": "language.errors",
+    "Finding": "language.lint.findings",
     "LimitError": "language.errors",
     "Limits": "language.limits",
     "Matches": "client",
@@ -93,6 +100,8 @@ _HOMES = {
     "PoisonBatchError": "language.errors",
     "ProtocolError": "language.errors",
     "PubSubError": "language.errors",
+    "PubSubWarning": "language.user_warnings",
+    "RefusedEventWarning": "language.user_warnings",
     "ReplyTimeoutError": "language.errors",
     "Schema": "language.schema",
     "SchemaConflictError": "language.errors",
@@ -100,6 +109,7 @@ _HOMES = {
     "StartError": "language.errors",
     "StoreError": "language.errors",
     "Subscription": "client",
+    "SubscriptionWarning": "language.user_warnings",
     "TextSyntaxError": "language.errors",
     "UnknownIdError": "language.errors",
     "WindowError": "language.errors",

@@ -70,7 +70,6 @@ def subscribe(
             retained=retained,
         )
     _print_made("Subscribed", made, as_json)
-    _note_bare_names(expression)
 
 
 @click.command()
@@ -107,32 +106,23 @@ def update(
     with connect() as client:
         made = client.update(subscription_id, parse_expression(expression), **given)
     _print_made("Updated", made, as_json)
-    _note_bare_names(expression)
-
-
-def _note_bare_names(expression: str) -> None:
-    """Point out attribute-to-attribute comparisons, which may be strings with missing quotes."""
-    from pubsub_cluster.language.syntax.text_hints import bare_right_sides
-    from pubsub_cluster.language.syntax.text_lexer import quoted
-
-    if isinstance(parse_expression(expression), str):
-        for left, right in bare_right_sides(expression):
-            note(f"Note: {left} is compared with the attribute {right}; for a string write {quoted(right)}.")
 
 
 def _print_made(done: str, made: Subscription, as_json: bool) -> None:
+    for finding in made.warnings:
+        note(f"Warning: {finding}")
     if as_json:
         shown = {"id": made.id, "handle": made.handle, "clauses": made.clauses, "never": made.never}
         if made.retained.error is not None:
             shown["retained"] = {"error": made.retained.error.to_dict()}
         elif made.retained.count:
             shown["retained"] = {"count": made.retained.count, "events": made.retained.events}
+        if made.warnings:
+            shown["warnings"] = [finding._asdict() for finding in made.warnings]
         emit_json(shown)
         return
     form = f"{made.clauses} clause" + ("" if made.clauses == 1 else "s")
     click.echo(f"{done} {printable(made.id)} (handle {made.handle}, {form}).")
-    if made.never:
-        note("Note: this subscription can never match any event.")
     if made.retained.error is not None:
         note(error_text(made.retained.error, title="Warning"))
     for entry in made.retained.events:

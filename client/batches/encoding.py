@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, TypeAlias
 
 import orjson
 
 from pubsub_cluster.language.errors import CallerError, EventError, LimitError
 from pubsub_cluster.protocol.batch.dense import DenseColumns, coalesced_columns, dense_columns
+from pubsub_cluster.protocol.batch.inputs import payload_of as payload_of
 from pubsub_cluster.protocol.messages import PACKED_SIZE_BYTES_MAX, Answer, Buffer, packed
 
-if TYPE_CHECKING:
-    from pubsub_cluster.protocol.batch import Payload
+Batch: TypeAlias = Any
+"""Events, columns, a frame, JSON or a `Payload`; see `payload_of`."""
 
-Batch: TypeAlias = (
-    "Sequence[Mapping[str, Any]] | Mapping[str, Any] | bytes | bytearray | memoryview | str | Payload"
-)
-
+_SPLIT = "Split the batch. `publish` does that itself for a frame or an iterator."
 _ANSWERS = {answer.value: answer for answer in Answer}
 
 
@@ -128,7 +125,7 @@ def _check_size(event_count: int, events_max: int, size_bytes: int, size_bytes_m
             "too many events in one batch",
             seen=event_count,
             limit=events_max,
-            remedy="Split the batch.",
+            remedy=_SPLIT,
             limit_name="events_per_batch_max",
         )
     if size_bytes > size_bytes_max:
@@ -136,41 +133,6 @@ def _check_size(event_count: int, events_max: int, size_bytes: int, size_bytes_m
             "the batch has too many bytes",
             seen=size_bytes,
             limit=size_bytes_max,
-            remedy="Split the batch.",
+            remedy=_SPLIT,
             limit_name="batch_size_bytes_max",
         )
-
-
-@functools.cache
-def _from_dicts() -> Callable[[Sequence[Mapping[str, Any]]], Payload]:
-    # Even a cached import statement costs more than encoding a small event.
-    from pubsub_cluster.protocol.batch import payload_from_dicts
-
-    return payload_from_dicts
-
-
-def payload_of(batch: Any) -> Payload:
-    """Convert a batch to a payload; raise `EventError` for an unsupported type."""
-    if type(batch) is list:  # the common case skips the slow ABC checks
-        return _from_dicts()(batch)
-    # Imported here: a client that only subscribes needs none of it.
-    from pubsub_cluster.protocol import batch as batches
-    from pubsub_cluster.protocol.batch.from_arrow import is_arrow
-    from pubsub_cluster.protocol.batch.from_pandas import is_pandas
-
-    if isinstance(batch, batches.Payload):
-        return batch
-    if isinstance(batch, str):
-        return batches.payload_from_json(batch)
-    if isinstance(batch, bytes | bytearray | memoryview):
-        return batches.payload_from_json(bytes(batch))
-    if isinstance(batch, Mapping) or is_arrow(batch) or is_pandas(batch):
-        return batches.payload_from_columns(batch)
-    if isinstance(batch, Sequence):
-        return batches.payload_from_dicts(batch)
-    raise EventError(
-        "unsupported batch type",
-        seen=type(batch).__name__,
-        remedy="Pass a list of dicts, a dict of columns, JSON, a pandas DataFrame or an Arrow table (for "
-        "polars, use `.to_arrow()`).",
-    )

@@ -23,11 +23,11 @@ from pubsub_cluster.coordinator.subscriptions.staging import (
     Pace,
     Staged,
     Staging,
-    shape_of,
 )
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError, StartError, UnknownIdError
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.values import check_name
@@ -98,6 +98,11 @@ class Registry:
             return self._staging.unsubscribe_many(items)
         return self._staging.each(self._staging.update, items)
 
+    @property
+    def linter(self) -> Linter:
+        """Finds the warnings in the results of changes."""
+        return self._staging.linter
+
     def set_pace(self, pace: Pace) -> None:
         """Bound the time that `stage_many` takes."""
         self._staging.pace = pace
@@ -137,7 +142,7 @@ class Registry:
         """Reconstruct the result of a committed change."""
         answer: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
         if change.expression is not None:
-            answer |= shape_of(self._staging.expressions.form_of(change.expression))
+            answer = self._staging.answer_of(change, self._staging.expressions.form_of(change.expression))
         return answer
 
     @property

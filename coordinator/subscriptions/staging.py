@@ -29,6 +29,8 @@ from pubsub_cluster.language.errors import (
     UnknownIdError,
 )
 from pubsub_cluster.language.limits import Limits, check_limit
+from pubsub_cluster.language.lint.findings import findings_to_json
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
@@ -112,13 +114,6 @@ def new_row(change: Change, form: Form) -> NewRow:
     )
 
 
-def shape_of(form: Form) -> dict[str, Any]:
-    """Return the reply fields that describe a normal form."""
-    if isinstance(form, Conjunction):
-        return {"clauses": 1, "never": False}
-    return {"clauses": len(form.clauses) if form.clauses is not None else 0, "never": never(form)}
-
-
 def or_none(value: Any) -> Any:
     """Return a member of an item; None where it is absent."""
     return None if value is msgspec.UNSET else value
@@ -199,6 +194,7 @@ class Staging:
         self.limits = limits
         self.next_version = 1
         self.next_handle = 1
+        self.linter = Linter(schema, real_clock=False)
         self.pace = UNHURRIED
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
@@ -216,6 +212,22 @@ class Staging:
         """Switch to an extended schema."""
         self.schema = schema
         self.expressions = self._make_reader(schema, self.limits)
+        self.linter = Linter(schema, self.linter.real_clock)
+
+    def answer_of(self, change: Change, form: Form) -> Answer:
+        """Return the result of a subscribe or update."""
+        answer = {
+            "ok": True,
+            "id": change.subscription_id,
+            "handle": change.handle,
+            "clauses": 1,
+            "never": False,
+        }
+        if not isinstance(form, Conjunction):
+            answer["clauses"], answer["never"] = len(form.clauses or ()), never(form)
+        if found := self.linter.check(form, change.expression or b"", change.valid_from, change.valid_until):
+            answer["warnings"] = findings_to_json(found)
+        return answer
 
     def subscribe_many(self, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
         """Stage new subscriptions, each as `subscribe` does.
@@ -360,7 +372,7 @@ class Staging:
             self.next_version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata
         )
         self._stage(change, form)
-        return change, {"ok": True, "id": name, "handle": handle, "clauses": 1, "never": False}
+        return change, self.answer_of(change, form)
 
     def subscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage a new subscription; return its change and the answer for its sender.
@@ -384,7 +396,7 @@ class Staging:
         reserved = self._reserve(change, form)
         self.next_handle += 1
         self._stage(change, form, reserved)
-        return change, {"ok": True, "id": subscription_id, "handle": handle, **shape_of(form)}
+        return change, self.answer_of(change, form)
 
     def update(self, item: Any) -> tuple[Change, Answer]:
         """Stage a new expression (and window) for a live subscription; it keeps its handle."""
@@ -409,7 +421,7 @@ class Staging:
         )
         reserved = self._reserve(change, form)
         self._stage(change, form, reserved)
-        return change, {"ok": True, "id": subscription_id, "handle": live.handle, **shape_of(form)}
+        return change, self.answer_of(change, form)
 
     def unsubscribe(self, subscription_id: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription."""

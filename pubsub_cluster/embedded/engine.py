@@ -11,9 +11,11 @@ from typing import Any, Self
 
 import orjson
 
+from pubsub_cluster.client.batches.splitting import is_splittable, joined_matches, split_batch
 from pubsub_cluster.client.catalogue import Listed
-from pubsub_cluster.client.changes import KEEP, Keep, Subscription, subscription_from
+from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity, subscription_from
 from pubsub_cluster.client.matches import Matches
+from pubsub_cluster.client.reporting import report_findings, report_refused
 from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.embedded import saving
@@ -35,7 +37,8 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
-from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values
+from pubsub_cluster.language.timestamps import validity_us
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, event_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
 
@@ -69,6 +72,7 @@ class Engine:
         self._save_lock = threading.Lock()  # keeps an older state from replacing a newer one
         self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1))
         self._matcher = Matcher(self._table, sampling)
+        self._table.registry.linter.real_clock = not injected_clock
         self._clock = Clock(injected_clock)
         self._has_injected_clock = injected_clock
         self._generation_offset = 0
@@ -81,8 +85,8 @@ class Engine:
         *,
         id: str | None = None,
         owner: str | None = None,
-        valid_from: int | None = None,
-        valid_until: int | None = None,
+        valid_from: Validity | None = None,
+        valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Subscribed:
         """Make a subscription; return its id, handle, number of clauses and whether it can never match.
@@ -96,13 +100,13 @@ class Engine:
         """
         item: dict[str, Any] = {"id": plain_name(id), "expr": written_form(expression)}
         if valid_from is not None or valid_until is not None:
-            item.update(valid_from=valid_from, valid_until=valid_until)
+            item["valid_from"] = validity_us("valid_from", valid_from)
+            item["valid_until"] = validity_us("valid_until", valid_until)
         if owner is not None:
             item["owner"] = plain_name(owner)
         if metadata is not None:
             item["metadata"] = metadata
-        with self._lock:
-            return Subscribed(self._table.change(Registry.stage_subscribe, item))
+        return self._change(Registry.stage_subscribe, item)
 
     def subscribe_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
@@ -124,13 +128,13 @@ class Engine:
         expression: Any,
         *,
         metadata: Mapping[str, Any] | Keep | None = KEEP,
-        **window: int | Keep | None,
+        **window: Validity | Keep | None,
     ) -> Subscribed:
         """Replace an expression, and ``metadata``, ``valid_from`` and ``valid_until`` where given."""
+        window = {name: validity_us(name, value) for name, value in window.items()}
         item = {"id": plain_name(id), "expr": written_form(expression), "metadata": metadata, **window}
         given = {name: value for name, value in item.items() if value is not KEEP}
-        with self._lock:
-            return Subscribed(self._table.change(Registry.stage_update, given))
+        return self._change(Registry.stage_update, given)
 
     def update_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
@@ -152,6 +156,13 @@ class Engine:
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
         return results
 
+    def _change(self, stage: Callable[[Registry, Any], Any], item: dict[str, Any]) -> Subscribed:
+        with self._lock:
+            answer = self._table.change(stage, item)
+        if "warnings" in answer:
+            report_findings([subscription_from(answer)], set())
+        return Subscribed(answer)
+
     def _change_many(
         self,
         op: Op,
@@ -170,6 +181,7 @@ class Engine:
                 results.append(answer if isinstance(answer, PubSubError) else subscription_from(answer))
             if on_progress is not None:
                 on_progress(len(results))
+        report_findings(results, set())
         return results
 
     # -- events ------------------------------------------------------------------------------------
@@ -179,7 +191,7 @@ class Engine:
 
         Parameters
         ----------
-        event : dict, or one JSON object as bytes or text
+        event : dict, pydantic model, dataclass, named tuple, or one JSON object as bytes or text
         at : int, optional
             Time of acceptance; only with an injected clock.
 
@@ -202,18 +214,30 @@ class Engine:
             ids: list[str] = self._table.ids[rows].tolist()
             return ids
 
-    def publish(self, batch: Any, *, at: int | None = None, ids: bool = False) -> Matches:
+    def publish(
+        self, batch: Any, *, at: int | None = None, ids: bool = False, strict: bool = False
+    ) -> Matches:
         """Match a batch; an event that is refused has its error in `Matches.refused`.
 
         Parameters
         ----------
-        batch : list of dict, mapping of str to array, or bytes
+        batch : events, columns, a frame or JSON
+            As for `Client.publish`.
         at : int, optional
             Time of acceptance; it advances an injected clock, and otherwise applies to this call alone.
         ids : bool
             Return text ids too.
+        strict : bool
+            Raise the first refused event's error instead of a `RefusedEventWarning`.
         """
-        table, payload = self._table, batch_payload(batch, self._table.limits)
+        limits = self._table.limits
+        if not is_splittable(batch):
+            return report_refused(self._publish(batch_payload(batch, limits), at, ids), strict)
+        payloads = split_batch(batch, limits.batch_size_bytes_max, limits.events_per_batch_max)
+        return report_refused(joined_matches([self._publish(one, at, ids) for one in payloads]), strict)
+
+    def _publish(self, payload: Payload, at: int | None, ids: bool) -> Matches:
+        table = self._table
         check_payload(payload.header, payload.buffers, table.limits)
         if at is not None:
             at = timestamp_of(at)

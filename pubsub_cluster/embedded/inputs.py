@@ -16,10 +16,11 @@ from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.language.limits import INT64_MAX, Limits
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.payload import document_from_dict
+from pubsub_cluster.protocol.batch.python_values import fields_of
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Fields
 
-Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str
+Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str | Any  # or what `fields_of` reads
 T = TypeVar("T")
 
 _IN_PLACE_BYTES_MIN = 1 << 15  # below this, the array operations cost more than they save
@@ -39,8 +40,8 @@ def document_of(event: Event) -> tuple[str, bytes]:
         return document_of(event.encode(errors="backslashreplace"))  # a lone surrogate becomes a JSON escape
     if isinstance(event, bytes | bytearray | memoryview):
         return document_of(bytes(event))
-    if isinstance(event, Mapping):
-        return document_of(dict(event))
+    if (fields := fields_of(event)) is not None:
+        return document_of(fields)
     raise EventError(
         "this is not one event",
         seen=type(event).__name__,

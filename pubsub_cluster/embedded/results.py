@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.language.lint.findings import Finding, findings_from_json
 from pubsub_cluster.language.reference.explain import Explained, atom_line, missed_predicates, tree_lines
 
 
@@ -17,6 +18,11 @@ class Subscribed(dict[str, Any]):
     handle: int
     clauses: int
     never: bool
+
+    @property
+    def warnings(self) -> tuple[Finding, ...]:
+        """Likely mistakes, as in `Subscription`."""
+        return findings_from_json(self.get("warnings", ()))
 
     def __getattr__(self, name: str) -> Any:
         try:

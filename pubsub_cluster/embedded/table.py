@@ -186,6 +186,7 @@ class SubscriptionTable:
         catalogue.know_predicates(map(reader.predicate, range(copied.predicates)))
         catalogue.know_owners(map(reader.owner_name, range(copied.owners)))
         registry = Registry(catalogue, self.schema, old.limits)
+        registry.linter.real_clock = old.linter.real_clock
         # An engine never reads the versions of rows, and consecutive ones take no memory.
         registry.adopt_rows(ids.tolist(), old.all_metadata(), np.arange(1, len(rows) + 1))
         registry.start_at(version, old.next_handle)

@@ -1,0 +1,4 @@
+"""Warnings about subscriptions that are valid but probably do not mean what their author intended.
+
+Start with `linter`; `rules` has the checks and `findings` their result type.
+"""

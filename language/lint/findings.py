@@ -1,0 +1,45 @@
+"""The result of a check, and helpers for its message."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from pubsub_cluster.language.syntax.text_lexer import quoted
+
+QUOTED_LENGTH_MAX = 60
+
+
+class Finding(NamedTuple):
+    """A likely mistake in a subscription.
+
+    Attributes
+    ----------
+    code : str
+        A stable name for the kind of mistake, such as ``sql_wildcard``.
+    message : str
+        The cause and the remedy.
+    """
+
+    code: str
+    message: str
+
+    def __str__(self) -> str:
+        return f"{self.message} [{self.code}]"
+
+
+def findings_to_json(findings: Iterable[Finding]) -> list[dict[str, str]]:
+    """Return the ``warnings`` field of a reply."""
+    return [{"code": code, "message": message} for code, message in findings]
+
+
+def findings_from_json(items: Iterable[Mapping[str, str]]) -> tuple[Finding, ...]:
+    """Read the ``warnings`` field of a reply."""
+    return tuple([Finding(item["code"], item["message"]) for item in items])
+
+
+def cited(text: str | None, quote: str = "`") -> str:
+    """Quote a name or string for a message: shortened, with control characters escaped."""
+    if text is None:
+        return "ANY ATTRIBUTE"
+    return quoted(text if len(text) <= QUOTED_LENGTH_MAX else f"{text[:QUOTED_LENGTH_MAX]}...", quote)

@@ -1,0 +1,127 @@
+"""Runs the checks of `rules` on a compiled subscription."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.language.compiler.normalise import never
+from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.lint import rules
+from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.subscription import ExpressionReader, Form, decoded
+
+FINDINGS_MAX = 5
+"""For one expression; bounds the size of replies."""
+# The linter runs in the coordinator's event loop, so it checks huge, generated expressions only in part.
+PREDICATES_MAX, NAMES_CHECKED_MAX, TEXT_BYTES_MAX = 512, 64, 32_768
+CLEAN_MAX = 16_384
+CLEAN_SIZE_BYTES_MAX = 1_024
+
+
+class Linter:
+    """Checks subscriptions under one schema. A bulk load pays once per distinct predicate. Not thread-safe.
+
+    Parameters
+    ----------
+    schema : Schema
+    real_clock : bool
+        Whether validity follows the system's clock; windows are not checked otherwise.
+    """
+
+    def __init__(self, schema: Schema = EMPTY_SCHEMA, real_clock: bool = True) -> None:
+        self.schema = schema
+        self.real_clock = real_clock
+        self._vocabulary: Vocabulary | None = None
+        self._attributes: list[str | None] = []  # by number in the vocabulary; None for a suspect predicate
+        self._clean: set[Predicate] = set()
+
+    def check(
+        self, form: Form, expression: bytes, valid_from: int | None = None, valid_until: int | None = None
+    ) -> Sequence[Finding]:
+        """Return the findings for a subscription; `expression` is its text or JSON form, encoded as JSON."""
+        found: Sequence[Finding] = ()
+        if isinstance(form, Conjunction):
+            if form.vocabulary is not self._vocabulary or len(self._attributes) < len(
+                form.vocabulary.predicates
+            ):
+                self._follow(form.vocabulary)
+            names = set(map(self._attributes.__getitem__, form.numbers))
+            if None in names or len(names) < len(form.numbers):
+                found = _first(self._of_conjunction(form, expression))
+        else:
+            found = _first(self._of_normal_form(form, expression))
+        if (valid_from is not None or valid_until is not None) and self.real_clock:
+            return [*found, *rules.window_findings(valid_from, valid_until, time.time_ns() // 1_000)]
+        return found
+
+    def _follow(self, vocabulary: Vocabulary) -> None:
+        if vocabulary is not self._vocabulary:
+            self._vocabulary, self._attributes = vocabulary, []
+        new = vocabulary.predicates[len(self._attributes) :]
+        self._attributes += [None if self._is_suspect(one) else one.attribute for one in new]
+
+    def _is_suspect(self, predicate: Predicate) -> bool:
+        return (
+            rules.has_doubtful_name(predicate) or rules.constant_finding(predicate, self.schema) is not None
+        )
+
+    def _of_conjunction(self, form: Conjunction, expression: bytes) -> Iterator[Finding | None]:
+        known = form.vocabulary.predicates
+        if suspects := [known[number] for number in form.numbers if self._attributes[number] is None]:
+            yield from self._of_predicates(suspects, expression)
+        yield rules.contradiction(map(known.__getitem__, form.numbers), self.schema)
+
+    def _of_normal_form(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
+        predicates = form.predicates[:PREDICATES_MAX]
+        if never(form):
+            yield rules.NEVER
+        if _is_text(expression) and (b"[" in expression or b"between" in expression.lower()):
+            yield from rules.interval_findings(decoded(expression))
+        if not self._clean.issuperset(predicates):
+            if suspects := [one for one in predicates if one not in self._clean and self._is_suspect(one)]:
+                yield from self._of_predicates(suspects, expression)
+            elif (
+                len(self._clean) < CLEAN_MAX
+                and len(expression) <= CLEAN_SIZE_BYTES_MAX
+                and b"$" not in expression
+            ):
+                self._clean.update(predicates)  # a tag could stand for a large constant
+        if len(predicates) < len(form.predicates):
+            return
+        finding = None
+        for clause in form.clauses or ():  # one satisfiable clause is enough
+            required = [predicates[code >> 1] for code in clause if not code & 1]
+            if len({one.attribute for one in required}) == len(required):
+                return
+            if (finding := rules.contradiction(required, self.schema)) is None:
+                return
+        yield finding
+
+    def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> Iterator[Finding | None]:
+        yield from (rules.constant_finding(one, self.schema) for one in suspects)
+        if _is_text(expression) and (doubtful := list(filter(rules.has_doubtful_name, suspects))):
+            text = decoded(expression)
+            yield from (rules.name_finding(one, text, self.schema) for one in doubtful[:NAMES_CHECKED_MAX])
+
+
+def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:
+    """Check one expression in text or JSON form; raises `CallerError` if it is invalid."""
+    form = ExpressionReader(schema, limits).normalised(written)
+    return Linter(schema).check(form, msgspec.json.encode(written))
+
+
+def _is_text(expression: bytes) -> bool:
+    return expression[:1] == b'"' and len(expression) <= TEXT_BYTES_MAX
+
+
+def _first(findings: Iterable[Finding | None]) -> list[Finding]:
+    found = list(islice(filter(None, findings), FINDINGS_MAX))
+    return found and list(dict.fromkeys(found))

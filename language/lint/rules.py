@@ -1,0 +1,181 @@
+"""The linter's checks. They read compiled predicates, so that no expression is parsed twice."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.schema import DomainKind, Schema
+
+YEAR_US: Final = 365 * 86_400 * 10**6
+MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
+"""Where present-day seconds and milliseconds land when they are read as microseconds."""
+NEVER: Final = Finding("never", "this subscription can never match any event.")
+
+_MEMBERS_MAX, _STRING_BYTES_MAX = 16, 512  # of a list, and of a constant
+_RANGE, _TEXT = PredicateKind.RANGE, ValueKind.TEXT
+_ESCAPED: Final = re.compile(r"\\.", re.DOTALL)
+_CONTROL: Final = re.compile(rb"[\a-\r]")
+_PATH: Final = re.compile(rb"\A\*?[A-Za-z]:[\a-\r\\]|\A\\|[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
+_MISORDERED: Final = re.compile(
+    rb"(?P<timestamp>\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d.*)"
+    rb"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
+    rb"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)"
+)
+_ORDER_ADVICE: Final = {
+    "timestamp": "so offsets, fractions and separators can give the wrong order. Declare it as a timestamp.",
+    "version": 'so "2.10.0" is below "2.9.0". Compare its parts as numbers, or use an ordered enumeration.',
+    "number": 'so no number matches and "9" is above "10". Remove the quotes to compare numbers.',
+}
+_QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
+_NUMBER: Final = r"-?\d++(?:\.\d++)?+(?:e[+-]?\d++)?+"
+# Strings are matched too, so that nothing is found inside one.
+_INTERVALS: Final = re.compile(
+    rf"{_QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{_QUOTED}|[^][)\"'`])*+\])"
+    rf"|\bBETWEEN\s++(?P<lo>{_NUMBER})\s++AND\s++(?P<hi>{_NUMBER})",
+    re.IGNORECASE | re.DOTALL,
+)
+
+
+def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
+    """Check the constants of one predicate."""
+    name, lo, hi = predicate.attribute, predicate.lo, predicate.hi
+    if predicate.kind is _RANGE and predicate.value_kind is not _TEXT:
+        return _epoch_unit(predicate, schema) if schema.attributes else None
+    for text in (
+        (lo, hi) if predicate.kind is _RANGE else [one for _, one in predicate.constants[:_MEMBERS_MAX]]
+    ):
+        if type(text) is not bytes or len(text) > _STRING_BYTES_MAX:
+            continue
+        if _CONTROL.search(text) and _PATH.search(text) and predicate.text_operator != "matches":
+            return Finding(
+                "path_escape",
+                f"{_string(text)} looks like a path, but a backslash became a control character such as a "
+                "tab. Double the backslashes, or use a raw string: r'C:\\temp'.",
+            )
+        if predicate.text_operator == "like":
+            return _sql_wildcard(text.decode(), name is not None)
+        if lo != hi and not _is_prefix(predicate) and (found := _MISORDERED.fullmatch(text)):
+            kind = str(found.lastgroup)
+            if kind == "version" or schema.get(name or "") is None:
+                start = f"{cited(name)} is compared with {_string(text)} as a string"
+                return Finding(f"{kind}_as_string", f"{start}, {_ORDER_ADVICE[kind]}")
+    return None
+
+
+def has_doubtful_name(predicate: Predicate) -> bool:
+    """Return whether `name_finding` may find something."""
+    name = predicate.attribute or ""
+    return predicate.other is not None or name[-1:] == ":" or name[:2] == "$."
+
+
+def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | None:
+    """Check a doubtful name in the text form; backquotes or a declaration confirm it."""
+    name = predicate.other or predicate.attribute or ""
+    if f"`{name}`" in text or name not in text or schema.get(name) is not None:
+        return None
+    confirm = f"Keep the backquotes in {cited(name)} if you mean the attribute."
+    if predicate.other is None:
+        plain = cited(name.removeprefix("$.").removesuffix(":"))
+        return Finding("odd_name", f"{cited(name)} is read as one name. Did you mean {plain}? {confirm}")
+    start = f"{cited(predicate.attribute)[1:-1]} is compared with the attribute {cited(name)[1:-1]}"
+    advice = f"{_instead_of(name)}. Write {cited(name)} if you mean the attribute."
+    return Finding("bare_word", f"{start}; {advice}")
+
+
+def interval_findings(text: str) -> Iterator[Finding]:
+    """Check intervals as they are written; compiling loses their brackets, and drops empty ones."""
+    for found in _INTERVALS.finditer(text):
+        if found["closed"]:
+            yield Finding(
+                "interval_as_list",
+                f"{cited(found[0])} is an interval and matches everything between its ends. "
+                "Write IN (a, b) for a list, or BETWEEN a AND b for a range.",
+            )
+        elif found["lo"] and float(found["lo"]) > float(found["hi"]):
+            yield Finding("empty_range", f"{cited(found[0])} is never true. Put the lower end first.")
+
+
+def contradiction(predicates: Iterable[Predicate], schema: Schema) -> Finding | None:
+    """Check whether a conjunction asks for values of one attribute that exclude each other."""
+    starts: dict[Any, tuple[Any, bool]] = {}
+    ends: dict[Any, tuple[Any, bool]] = {}
+    for predicate in predicates:
+        if predicate.kind is not _RANGE:
+            continue
+        key, start = predicate[1:3], (predicate.lo, predicate.lo_open)
+        end = predicate.hi, not predicate.hi_open
+        if start[0] == end[0] and schema.get(predicate.attribute or "") is not None:
+            continue  # declared without `unique`, such as a list of tags
+        if start[0] is not None:
+            starts[key] = max(start, starts.get(key, start))
+        if end[0] is not None:
+            ends[key] = min(end, ends.get(key, end))
+        if key in starts and key in ends and starts[key] >= ends[key]:
+            return Finding(
+                "contradiction",
+                f"no single value of {cited(predicate.attribute)} satisfies all its conditions, so only "
+                "an event with a list of values can match. Did you mean OR?",
+            )
+    return None
+
+
+def window_findings(valid_from: int | None, valid_until: int | None, now_us: int) -> Iterator[Finding]:
+    """Check a validity window against the system's clock."""
+    unit = "A number counts microseconds since the epoch; a datetime or RFC 3339 text also works."
+    if valid_until is not None and 0 <= valid_until < YEAR_US:
+        yield Finding("validity_unit", f"valid_until {valid_until} ended in 1970. {unit}")
+    elif valid_until is not None and valid_until <= now_us:
+        yield Finding("expired", "valid_until is in the past, so this subscription has expired.")
+    if valid_from is not None and valid_from in MISREAD_EPOCH_US:
+        yield Finding("validity_unit", f"valid_from {valid_from} is in 1970. {unit}")
+    elif valid_from is not None and valid_from > 10_000 * YEAR_US:
+        yield Finding("validity_unit", f"valid_from {valid_from} is thousands of years away. {unit}")
+
+
+def _sql_wildcard(pattern: str, is_named: bool) -> Finding | None:
+    signs = set(_ESCAPED.sub("", pattern))
+    if signs & {"*", "?"} or not ("%" in signs or ("_" in signs and is_named)):
+        return None
+    meant = pattern.replace("%", "*") if "%" in signs else pattern.replace("_", "?")
+    return Finding(
+        "sql_wildcard",
+        f"% and _ are plain characters in LIKE; the wildcards are * and ?. Write LIKE "
+        f"{_string(meant.encode())}, or use = for the exact string.",
+    )
+
+
+def _epoch_unit(predicate: Predicate, schema: Schema) -> Finding | None:
+    declared = schema.get(predicate.attribute or "")
+    if declared is None or declared.domain is not DomainKind.TIMESTAMP or declared.unit is not None:
+        return None
+    if not any(type(end) is int and end in MISREAD_EPOCH_US for end in (predicate.lo, predicate.hi)):
+        return None
+    return Finding(
+        "timestamp_unit",
+        f"{cited(declared.name)} is compared with a time in 1970: its numbers count microseconds. "
+        'Declare its unit, "s" or "ms", in the schema.',
+    )
+
+
+def _instead_of(word: str) -> str:
+    if word.lower() in ("none", "nil", "undefined"):
+        return "for a missing value use IS NULL or IS NOT NULL"
+    if word.lower() in ("now", "today", "sysdate", "current_timestamp", "current_date", "current_time"):
+        return "there is no current time, so write a timestamp in quotes"
+    if re.fullmatch(r"\$[\d.]+", word):
+        return "for a number leave out the $"
+    as_string = f"for a string write {_string(word.encode())}"
+    return f"a hyphen does not subtract, and {as_string}" if re.search(r"-\d+\Z", word) else as_string
+
+
+def _is_prefix(predicate: Predicate) -> bool:
+    lo, hi = predicate.lo, predicate.hi
+    return type(lo) is bytes and lo != b"" and predicate.hi_open and hi == lo[:-1] + bytes([lo[-1] + 1])
+
+
+def _string(text: bytes) -> str:
+    return cited(text.decode(errors="replace"), '"')
