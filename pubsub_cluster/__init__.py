@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Attribute, Schema
     from pubsub_cluster.language.syntax.python_form import any_attribute, attr
     from pubsub_cluster.language.user_warnings import PubSubWarning, RefusedEventWarning, SubscriptionWarning
+    from pubsub_cluster.readers import read_batches, read_events, read_subscriptions
 
 __all__ = [
     "AsyncClient",
@@ -76,6 +77,9 @@ __all__ = [
     "WindowError",
     "any_attribute",
     "attr",
+    "read_batches",
+    "read_events",
+    "read_subscriptions",
 ]
 
 _HOMES = {
@@ -115,6 +119,9 @@ _HOMES = {
     "WindowError": "language.errors",
     "any_attribute": "language.syntax.python_form",
     "attr": "language.syntax.python_form",
+    "read_batches": "readers",
+    "read_events": "readers",
+    "read_subscriptions": "readers",
 }
 
 

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 OFFSET_SIZE_BYTES = 8
 """Size of one offset; a batch of n events stores n + 1 of them."""
+BAD_LINES_HELD_MAX = 100_000
 CELL_OVERHEAD_BYTES = 16
 """The most that a cell grows by when a table is encoded for the cluster."""
 
@@ -68,6 +69,13 @@ class Batcher:
             raise bad.error
 
     def _on_bad(self, bad: BadLine) -> None:
+        if len(self._bad_lines) == BAD_LINES_HELD_MAX:
+            print_bad(self._bad_lines[0])
+            raise EventError(
+                "too many unreadable rows in one stretch of the file",
+                limit=BAD_LINES_HELD_MAX,
+                remedy="Correct the first one, shown above; the others probably have the same cause.",
+            )
         if bad.line:
             self._bad_lines.append(bad)
         elif self._bad_file is None:

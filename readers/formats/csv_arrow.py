@@ -5,8 +5,8 @@ Cells are parsed as text and then cast, because pyarrow's own conversion reads 0
 
 from __future__ import annotations
 
-import csv
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -23,16 +23,47 @@ class _IrregularError(Exception):
     """The stretch has something that only the general reader handles."""
 
 
-def read_table(text: bytes, dialect: CsvDialect, cells: CellReader) -> Any:
-    """Return a table with one row per line of `text`, or None if the general reader is needed."""
+class Rows(NamedTuple):
+    """The complete rows of a stretch, their lines, and the start of a last row whose quote is still open."""
+
+    table: Any
+    numbers: Sequence[int]
+    next_line: int
+    rest: bytes
+
+
+def read_table(text: bytes, first_line: int, dialect: CsvDialect, cells: CellReader) -> Rows | None:
+    """Read the whole lines in `text`; return None if the general reader is needed."""
     if dialect.is_padded or not dialect.separator.isascii():
         return None
     try:
-        texts = _split(text, dialect)
+        line_ends, last_lines = _row_ends(text, dialect.separator)
+        stop = line_ends[last_lines[-1]] + 1
+        texts = _split(text[:stop], len(last_lines), dialect)
         columns = {column.name: _typed(texts[column.idx], column, cells) for column in cells.columns}
-    except (pa.ArrowInvalid, csv.Error, _IrregularError):
+    except (pa.ArrowInvalid, _IrregularError):
         return None
-    return pa.table(columns)
+    next_line = first_line + int(last_lines[-1]) + 1
+    numbers: Sequence[int] = range(first_line, next_line)
+    if len(numbers) > len(last_lines):
+        numbers = [first_line, *(last_lines[:-1] + first_line + 1).tolist()]
+    return Rows(pa.table(columns), numbers, next_line, text[stop:])
+
+
+def _row_ends(text: bytes, separator: str) -> tuple[Any, Any]:
+    """Return the offsets of all line feeds, and the indices of those that are outside quotes."""
+    data = np.frombuffer(text, np.uint8)
+    line_ends = np.flatnonzero(data == ord("\n"))
+    if b'"' not in text:
+        return line_ends, np.arange(len(line_ends))
+    quotes = np.flatnonzero(data == ord('"'))
+    # Counting quotes is only right if each one is doubled or at the edge of a field.
+    is_edge = np.zeros(256, np.bool_)
+    is_edge[list(f'{separator}"\r\n'.encode())] = True
+    _require(is_edge[data[quotes[::2] - 1]].all() and is_edge[data[quotes[1::2] + 1]].all())
+    last_lines = np.flatnonzero(quotes.searchsorted(line_ends) % 2 == 0)
+    _require(len(last_lines))
+    return line_ends, last_lines
 
 
 def _require(condition: object) -> None:
@@ -40,15 +71,15 @@ def _require(condition: object) -> None:
         raise _IrregularError
 
 
-def _split(text: bytes, dialect: CsvDialect) -> list[Any]:
+def _split(text: bytes, row_count: int, dialect: CsvDialect) -> list[Any]:
     """Return the cells by column; empty ones are null."""
-    # pyarrow accepts a quote that is still open at the end.
-    list(csv.reader([text[text.rfind(b"\n") + 1 :].decode()], delimiter=dialect.separator, strict=True))
     names = [str(i) for i in range(len(dialect.columns))]
     table = arrow_csv.read_csv(
         pa.BufferReader(text),
         arrow_csv.ReadOptions(column_names=names, use_threads=False, block_size=len(text) + 1),
-        arrow_csv.ParseOptions(delimiter=dialect.separator, ignore_empty_lines=False),
+        arrow_csv.ParseOptions(
+            delimiter=dialect.separator, ignore_empty_lines=False, newlines_in_values=True
+        ),
         arrow_csv.ConvertOptions(
             column_types=dict.fromkeys(names, pa.string()),
             null_values=[""],
@@ -56,7 +87,7 @@ def _split(text: bytes, dialect: CsvDialect) -> list[Any]:
             check_utf8=False,
         ),
     )
-    _require(len(table) == np.count_nonzero(np.frombuffer(text, np.uint8) == ord("\n")) + 1)
+    _require(len(table) == row_count)
     arrays = [each.chunk(0) if each.num_chunks == 1 else each.combine_chunks() for each in table.columns]
     for name, array in zip(dialect.columns[1:], arrays[1:], strict=True):
         _require(name or array.null_count == len(array))

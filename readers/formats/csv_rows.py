@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import io
 import re
 from collections import Counter
 from collections.abc import Iterator
@@ -84,25 +85,25 @@ class _CsvFile:
         self._dialect = dialect
         self._cells = CellReader(source, dialect)
         self._line = 1
-        self._open_row: list[str] = []  # lines from `_line` on, whose closing quote has not come yet
+        self._open_row = b""  # lines from `_line` on, whose closing quote has not come yet
         self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
         self._is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
 
     def blocks(self) -> Iterator[Block]:
         last = b""
         for text in self._source.whole_lines():
-            if text is None or sum(map(len, self._open_row)) > LINE_SIZE_BYTES_MAX:
+            if text is None or len(self._open_row) > LINE_SIZE_BYTES_MAX:
                 raise too_long(f"row on line {self._line}", "Check its quotes. Nothing after it was read.")
             header_count = max(self._dialect.data_line - self._line, 0)
             parts = text.split(b"\n", header_count)
             self._line += min(len(parts), header_count)
             if len(parts) > header_count:
                 last = parts[-1][-4096:].rstrip().rpartition(b"\n")[2] or last
-                yield from self._stretch(parts[-1])
+                yield from self._stretch(self._open_row + parts[-1] + b"\n")
         if self._open_row:
             raise EventError(
                 f"a quote in the row on line {self._line} is never closed",
-                seen=self._open_row[0][:80],
+                seen=self._open_row[:80].decode(errors="replace"),
                 remedy="Close or double it. Nothing after it was read.",
             )
         if _TOTALS.match(last):
@@ -111,14 +112,14 @@ class _CsvFile:
             )
 
     def _stretch(self, text: bytes) -> Iterator[Block]:
-        if self._is_large and not self._open_row and find_spec("pyarrow"):
+        if self._is_large and find_spec("pyarrow"):
             from pubsub_cluster.readers.formats.csv_arrow import read_table
 
-            if (table := read_table(text, self._dialect, self._cells)) is not None:
-                first, self._line = self._line, self._line + len(table)
-                yield self._source.block(range(first, self._line), [], table=table)
+            if (found := read_table(text, self._line, self._dialect, self._cells)) is not None:
+                self._line, self._open_row = found.next_line, found.rest
+                yield self._source.block(found.numbers, [], table=found.table)
                 return
-        rows = self._rows([*self._open_row, *(f"{line}\n" for line in text.decode().split("\n"))])
+        rows = self._rows([line.decode() for line in io.BytesIO(text)])
         for column in self._cells.columns:
             if column.kind is Kind.UNKNOWN:
                 self._cells.infer(column, [cells[column.idx] for _, cells in rows])
@@ -149,7 +150,7 @@ class _CsvFile:
                 condition = f"the row up to line {self._line + reader.line_num - 1} is not valid CSV: {error}"
                 self._source.bad(line, EventError(condition, remedy="Check its quotes and line ends."))
             start = reader.line_num
-        self._line, self._open_row = self._line + start, lines[start:]
+        self._line, self._open_row = self._line + start, "".join(lines[start:]).encode()
         return rows
 
     def _fit(self, cells: list[str], line: int) -> bool:

@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 from collections.abc import Iterator
+from itertools import islice
 
 from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.language.errors import EventError
@@ -31,7 +32,8 @@ def is_documents(head: bytes) -> bool:
     try:
         _, end = json.JSONDecoder().raw_decode(text)
     except (ValueError, RecursionError):
-        return _OPEN_DOCUMENT.match(head) is not None
+        # Objects without a comma between them are lines, after a first line that was cut off.
+        return bool(_OPEN_DOCUMENT.match(head)) and not re.match(rb".*\n\{.*\}\s*\n\{", head)
     return "\n" in text[:end] or text[end:].lstrip(" ").startswith("{")
 
 
@@ -108,7 +110,7 @@ def _with_notes(source: Source, blocks: Iterator[Block]) -> Iterator[Block]:
     count = 0
     for block in blocks:
         if count < 2:
-            count += sum(1 for _ in block.numbered())
+            count += sum(1 for _ in islice(block.numbered(), 2))
         yield block
     path = next(_lists(source.head), None)
     if path and source.options.records is None and (count < 2 or path.lower() == "records"):

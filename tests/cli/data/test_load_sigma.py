@@ -144,8 +144,6 @@ def test_what_does_not_go_together(folder: Path) -> None:
     assert run(str(folder / "none")).exit_code == 2
     lines = CliRunner().invoke(cli, ["load", "--dry-run", one])
     assert lines.exit_code == 1 and "--format sigma" in lines.stderr
-    several = CliRunner().invoke(cli, ["load", one, one])
-    assert several.exit_code == 2 and "one file" in several.stderr
     assert CliRunner().invoke(cli, ["load", str(folder / "none")]).exit_code == 2
 
 

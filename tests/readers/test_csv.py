@@ -1,0 +1,140 @@
+"""CSV as spreadsheets save it."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+
+from pubsub_cluster import Schema
+from pubsub_cluster.readers import source, streams
+from pubsub_cluster.readers.csv_dialect import detect_dialect
+from pubsub_cluster.readers.formats import csv_arrow, csv_rows
+from tests.readers.reading import Read
+
+PLAIN = "zip,price,ok,city\n01234,1234.5,true,Köln\n10115,-7,FALSE,NA\n"
+GERMAN = PLAIN.replace(",", ";").replace("1234.5", "1.234,5")
+EVENTS = [
+    {"zip": "01234", "price": 1234.5, "ok": True, "city": "Köln"},
+    {"zip": "10115", "price": -7, "ok": False, "city": "NA"},
+]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        PLAIN,
+        GERMAN,
+        "sep=;\n" + GERMAN,
+        "Prices, by city;;;\n;;;\n" + GERMAN,
+        "Prices\n" + PLAIN,
+        "Report,Prices\nBy,shop\nYear,2026\nUnit,EUR\nPage,one\n\n" + PLAIN,
+        PLAIN.replace(",", "\t"),
+        PLAIN.replace(",", "|"),
+        PLAIN.replace(",", ", "),
+        PLAIN.replace("\n", ",\n,,,,\n \n"),
+        PLAIN.replace("1234.5", '"1,234.5"'),
+        PLAIN.replace("zip", ",zip").replace("\n0", "\n7,0").replace("\n1", "\n8,1"),
+        PLAIN + PLAIN.partition("\n")[0],
+    ],
+)
+def test_ways_to_save_one_table(text: str) -> None:
+    read = Read(text)
+    assert (read.events, read.errors) == (EVENTS, "")
+
+
+def test_dialect_of_a_sample() -> None:
+    found = detect_dialect(f"Preise\n\n{GERMAN}".encode("cp1252"))
+    assert (found.encoding, found.separator, found.decimal, found.header_line) == ("cp1252", ";", ",", 3)
+
+
+def test_quoted_line_breaks_across_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(source, "SAMPLE_SIZE_BYTES", 8)
+    monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0)
+    for size in range(1, 30):
+        monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", size)
+        read = Read('a,b\n1,x\n2,"y\n\n3,""z"""\n4,5" disk\n')
+        assert [each["b"] for each in read.events] == ["x", 'y\n\n3,"z"', '5" disk']
+        assert read.numbers == [2, 3, 6]
+
+
+@pytest.mark.parametrize(
+    ("text", "message", "options", "value"),
+    [
+        ("a;b\n1.234;x\n", "--decimal", {"decimal": ","}, 1234),
+        ('a,b\n"1,234",x\n', "--decimal", {"decimal": ","}, 1.234),
+        ("a,b\n01/02/2026,x\n", "--date-format", {"date_format": "%d/%m/%Y"}, "2026-02-01"),
+        ("a,2026\n1,2\n", "--header-line", {"header_line": 1}, 1),
+        ("a,b\n1,x\n2,x\n3b,x\n", "'3b' on line 4", {"text_columns": ["a"]}, "1"),
+        ("a,b\n5 kg,x\n", "remove units", {"text_columns": "a"}, "5 kg"),
+    ],
+)
+def test_an_option_settles_each_doubt(text: str, message: str, options: dict[str, Any], value: Any) -> None:
+    doubtful, settled = Read(text, "e.csv"), Read(text, "e.csv", **options)
+    assert message in doubtful.errors + doubtful.notes
+    assert (settled.events[0]["a"], settled.errors, settled.notes) == (value, "", "")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ('a,b\n1,"x\n2,y\n', "line 2 is never closed"),
+        ('a,b\n1,"x\n2,"y"\n', "up to line 3 is not valid CSV"),
+        ("a,a\n1,2\n", "repeats a column"),
+        ("a,b\n1,2,3\n", "more fields"),
+    ],
+)
+def test_malformed_csv(text: str, message: str) -> None:
+    read = Read(text, "e.csv")
+    assert message in read.errors and not read.events
+
+
+def test_the_schema_decides_types() -> None:
+    domains = {"zip": "string", "n": "integer", "ok": "boolean", "at": "timestamp"}
+    schema = Schema.from_json({"attributes": [{"name": k, "domain": v} for k, v in domains.items()]})
+    (event,) = Read("zip,n,ok,at\n10115,007,1,17\n", schema=schema).events
+    assert repr(event) == repr({"zip": "10115", "n": 7, "ok": True, "at": 17})
+
+
+def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = [
+        ["1", "-20", "0", ""],
+        ["0.5", "1e3", "NA"],
+        ['"1,5"', "2"],
+        ["x", "ö y"],
+        ["true", "False"],
+        [""],
+    ]
+    odd = ["007", "0x1F", "+5", "inf", "NAN", " 3 ", " ", "-", "1.234", "9007199254740993", "9" * 20, "1e999"]
+    odd += [
+        '"a\nb"',
+        'a"b',
+        '"a"b',
+        '"',
+        '""',
+        "1",
+        "tRue",
+        "c",
+        "\u00a0x",
+        ".5",
+        "5.",
+        "-007",
+        "1_0",
+        "a\rb",
+    ]
+    chance, tables, read_table = random.Random(1), [], csv_arrow.read_table
+    monkeypatch.setattr(csv_arrow, "read_table", lambda *args: tables.append(read_table(*args)) or tables[-1])
+    for _ in range(600):
+        columns, separator = chance.choices(usual, k=3), chance.choice(",;\t")
+        rows = [
+            [chance.choice(odd if chance.random() < 0.08 else each) for each in columns] for _ in range(5)
+        ]
+        text = "".join(separator.join(row) + chance.choice(["\n", "\r\n"]) for row in ["abc", *rows])
+        results = []
+        for size in (0, 1 << 30):
+            monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", size)
+            read = Read(text, separator=separator, header_line=1)
+            results.append((read.events, read.numbers, read.errors, sorted(read.notes.splitlines())))
+        assert results[0] == results[1], text
+    assert sum(table is not None for table in tables) > 200
