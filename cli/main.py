@@ -43,9 +43,10 @@ COMMANDS: dict[str, str] = {
     "reproduce": "pubsub_cluster.cli.reproduce:reproduce",
     "precompile": "pubsub_cluster.cli.cluster.precompile:precompile",
     "doctor": "pubsub_cluster.cli.cluster.doctor:doctor",
+    "manual": "pubsub_cluster.cli.manual:manual",
     "demo": "pubsub_cluster.cli.demo.command:demo",
 }
-EPILOG = "Every command takes --json and has an example in its help."
+EPILOG = "Every command takes --json and has an example in its help. `manual` prints the docs/ pages."
 
 
 class LazyGroup(click.Group):

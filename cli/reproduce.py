@@ -48,7 +48,7 @@ def reproduce(
         from pubsub_cluster.benchmarks.reproductions.figures import reproduce as run
     except ModuleNotFoundError as missing:
         raise click.ClickException(
-            f"{missing.name} is not installed; pip install 'pubsub-cluster[reproduce]'"
+            f"{missing.name} is not installed; pip install '.[reproduce]'"
         ) from missing
 
     if as_list or not (figures or all_figures):

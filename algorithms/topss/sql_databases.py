@@ -100,7 +100,7 @@ class DuckDb:
             raise CallerError(
                 "DuckDB is not installed",
                 seen=str(missing),
-                remedy="pip install 'pubsub-cluster[sql]', or choose a matcher on SQLite.",
+                remedy="pip install '.[sql]', or choose a matcher on SQLite.",
             ) from missing
         self._connection: Any = duckdb.connect(":memory:", config={"threads": 1})
         self._connection.execute("SET enable_progress_bar = false")  # it would be drawn on a terminal

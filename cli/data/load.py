@@ -21,6 +21,7 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.inputs import print_note, schema_in, schema_option, subscription_options
+from pubsub_cluster.cli.output.findings import FindingLog
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.language.errors import (
@@ -47,6 +48,7 @@ class LoadTotals:
     replaced_count: int = 0
     refused_count: int = 0
     errors: list[BadLine] = field(default_factory=list)
+    findings: FindingLog = field(default_factory=FindingLog)
 
     def refuse(self, bad: BadLine) -> None:
         """Count a bad line or file; keep at most `ERRORS_KEPT_MAX` errors."""
@@ -91,6 +93,8 @@ def load_items(
                 tally.refuse(BadLine(block.file, number, result, block.path))
             else:
                 tally.loaded_count += 1
+                if result.warnings:
+                    tally.findings.add(block.path, number, result.warnings)
         tally.line_number = entries[-1][1]
         on_chunk(size_bytes)
     tally.errors.sort(key=lambda bad: (bad.path, bad.line == 0, bad.line))
@@ -237,6 +241,7 @@ def _print_totals(tally: LoadTotals, seconds: float, dry_run: bool, as_json: boo
                 "seconds": round(seconds, 3),
                 "per_second": round(rate),
                 "errors": errors,
+                **({"warnings": tally.findings.items} if tally.findings.items else {}),
             }
         )
     elif dry_run:
@@ -275,7 +280,8 @@ def _rare_collections() -> Iterator[None]:
 
 
 def _report(tally: LoadTotals, reader: SubscriptionReader, others: str) -> None:
-    """Print the refused lines, then a summary that ends with `others`."""
+    """Print warnings and refused lines, then a summary that ends with `others`."""
+    tally.findings.show()
     for bad in tally.errors[:ERRORS_SHOWN_MAX]:
         is_plain = bad.line and reader.file_count == 1
         note(error_text(bad.error, title=f"Line {bad.line}" if is_plain else bad.place))

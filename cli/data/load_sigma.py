@@ -32,7 +32,7 @@ LEVELS = ("critical", "high", "medium", "low", "informational", "")
 HEADERS = ("state", "rule", "level", "log source", "predicates", "ns/event", "stored as, or why not")
 TOP_RULES = 10
 PARSER_PACKAGES = ("sigma", "yaml")
-INSTALL = "Install the parser: pip install 'pubsub-cluster[sigma]'."
+INSTALL = "Install the parser: pip install '.[sigma]'."
 
 
 def read_rules(paths: Sequence[str], logsources_file: Path | None) -> RuleSet:

@@ -134,7 +134,7 @@ def check_installed() -> None:
     if importlib.util.find_spec("matplotlib") is None:
         raise CallerError(
             "matplotlib is not installed",
-            remedy="Install what the demo needs: pip install 'pubsub-cluster[demo]'",
+            remedy="Install what the demo needs: pip install '.[demo]'",
         )
 
 

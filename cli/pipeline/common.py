@@ -47,7 +47,7 @@ def spark_session(cores: int | None) -> Any:
     except ImportError as error:
         raise StartError(
             f"the pipeline needs Spark: {error}",
-            remedy="Install the extra: pip install 'pubsub-cluster[spark]'",
+            remedy="Install the extra: pip install '.[spark]'",
         ) from None
     return get_session(cores)
 

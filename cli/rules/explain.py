@@ -215,12 +215,15 @@ def _explain_one(
     rule: str, source: Source | None, schema: Schema, values: Values, full: bool, as_json: bool
 ) -> dict[str, Any]:
     from pubsub_cluster.cli.common import parse_expression
+    from pubsub_cluster.language.lint.linter import lint
     from pubsub_cluster.language.reference.explain import CHILDREN_SHOWN_MAX, explain, tree_lines
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
     subject = None
     if source is None:
         expression = expression_from_any(parse_expression(rule))
+        for finding in lint(parse_expression(rule), schema):
+            note(f"Warning: {finding}")
     else:
         subject, expression = source.find(rule)
     explained = explain(expression, values, schema)

@@ -14,6 +14,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
+from pubsub_cluster.cli.output.findings import FindingLog
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 
@@ -84,12 +85,17 @@ def read_rules(
     if logsources_file is not None:
         table = table.extended(logsources_file)
     try:
-        return read_book(paths, table, schema=schema_in(schema_file), on_note=print_note), table
+        book = read_book(paths, table, schema=schema_in(schema_file), on_note=print_note)
     except ImportError as error:
         raise StartError(
             f"Sigma rules cannot be read: {error}",
-            remedy="Install the extra: pip install 'pubsub-cluster[sigma]'",
+            remedy="Install the extra: pip install '.[sigma]'",
         ) from None
+    log = FindingLog()
+    for entry in book.findings:
+        log.add(*entry)
+    log.show()
+    return book, table
 
 
 @click.command()

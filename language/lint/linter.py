@@ -9,14 +9,15 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.language.compiler.normalise import never
+from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint import rules
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.subscription import ExpressionReader, Form, decoded
+from pubsub_cluster.language.subscription import Form, decoded
+from pubsub_cluster.language.syntax.json_form import expression_from_any
 
 FINDINGS_MAX = 5
 """For one expression; bounds the size of replies."""
@@ -114,7 +115,7 @@ class Linter:
 
 def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:
     """Check one expression in text or JSON form; raises `CallerError` if it is invalid."""
-    form = ExpressionReader(schema, limits).normalised(written)
+    form = normalise(expression_from_any(written, limits), schema, limits)
     return Linter(schema).check(form, msgspec.json.encode(written))
 
 

@@ -77,12 +77,12 @@ def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | N
     name = predicate.other or predicate.attribute or ""
     if f"`{name}`" in text or name not in text or schema.get(name) is not None:
         return None
-    confirm = f"Keep the backquotes in {cited(name)} if you mean the attribute."
+    confirm = "Put it in backquotes if it is right."
     if predicate.other is None:
         plain = cited(name.removeprefix("$.").removesuffix(":"))
         return Finding("odd_name", f"{cited(name)} is read as one name. Did you mean {plain}? {confirm}")
     start = f"{cited(predicate.attribute)[1:-1]} is compared with the attribute {cited(name)[1:-1]}"
-    advice = f"{_instead_of(name)}. Write {cited(name)} if you mean the attribute."
+    advice = f"{_instead_of(name)}. If you mean the attribute, put it in backquotes."
     return Finding("bare_word", f"{start}; {advice}")
 
 

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import zipfile
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import msgspec
 
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.subscription import window_given
+from pubsub_cluster.language.subscription import ExpressionReader, window_given
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.readers import BadLine, SubscriptionReader
@@ -93,6 +97,7 @@ class RuleBook:
     not_applicable: list[Refusal]
     is_sigma: bool
     schema: Schema = EMPTY_SCHEMA
+    findings: list[tuple[str, int, Sequence[Finding]]] = field(default_factory=list)  # by path and line
 
     def form(self, renamed: dict[str, str], logsources: Any = None) -> EventForm:
         """Return the form of events that the rules are written for.
@@ -222,6 +227,7 @@ def _subscription_book(
         book.refused.append(Refusal(bad._replace(path="").place, "", str(bad.error)))
 
     known: set[str] = set()
+    compiler, linter = ExpressionReader(schema, limits), Linter(schema)
     for block, number, item in SubscriptionReader(paths, on_bad=on_bad, on_note=on_note).items():
         where = f"{block.file}:{number}"
         if where in known:  # files of the same name in two folders
@@ -236,6 +242,9 @@ def _subscription_book(
             window = window_given(item.get("valid_from"), item.get("valid_until"))
             if rule_id in known:
                 raise ExpressionError("a rule with this id already exists", seen=rule_id)
+            encoded = msgspec.json.encode(expression)
+            if findings := linter.check(compiler.form_of(encoded), encoded, *window):
+                book.findings.append((block.path, number, findings))
         except PubSubError as error:
             book.refused.append(Refusal(where, str(item.get("id", "")), str(error)))
             continue

@@ -107,5 +107,5 @@ def test_a_whole_dataframe() -> None:
     with pytest.raises(CallerError, match="not one-dimensional"):
         events_of({"a": frame})
     for value in (pd.NA, EPOCH, pd.NaT):
-    assert not events_of({"a": value})[1]
+        assert not events_of({"a": value})[1]
     assert 0 in payload_of([{"many": [pd.NaT, EPOCH, pd.NA], "foreign": object()}]).refused

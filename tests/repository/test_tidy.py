@@ -198,9 +198,9 @@ def test_the_package_list_is_complete() -> None:
     for folder in FOLDERS:
         for init in (ROOT / folder).rglob("__init__.py"):
             on_disk.add("pubsub_cluster." + ".".join(init.parent.relative_to(ROOT).parts))
-    assert set(setuptools["packages"]) == on_disk
+    assert set(setuptools["packages"]) == on_disk | {"pubsub_cluster.docs"}
     mapped = {name: folder for name, folder in setuptools["package-dir"].items() if name != "pubsub_cluster"}
-    assert mapped == {f"pubsub_cluster.{folder}": folder for folder in FOLDERS}
+    assert mapped == {f"pubsub_cluster.{folder}": folder for folder in (*FOLDERS, "docs")}
 
 
 def test_every_module_is_in_a_package() -> None:

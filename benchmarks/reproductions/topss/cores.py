@@ -18,7 +18,7 @@ from pubsub_cluster.algorithms.topss.sql_databases import DuckDb, Sqlite
 from pubsub_cluster.benchmarks.workloads.topss import T4
 
 HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
-WITHOUT_DUCKDB = "DuckDB is not installed: pip install 'pubsub-cluster[sql]'"
+WITHOUT_DUCKDB = "DuckDB is not installed: pip install '.[sql]'"
 STEP = 16
 """By how many ids lists of table 2 are re-allocated: a cache line. (The paper: "a constant amount".)"""
 

@@ -104,7 +104,7 @@ def test_missing_package_names_the_remedy(monkeypatch: pytest.MonkeyPatch) -> No
     with pytest.raises(CallerError) as caught:
         data_folder()
     assert "no_such_package_here" in caught.value.condition
-    assert "pip install 'pubsub-cluster[demo]'" in str(caught.value.remedy)
+    assert "pip install '.[demo]'" in str(caught.value.remedy)
 
 
 fields = st.text(alphabet="ab1 é,", max_size=12)

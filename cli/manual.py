@@ -1,0 +1,40 @@
+"""``manual``: print the pages under ``docs/``, which are installed with the package."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from pubsub_cluster.cli.common import emit_json, json_option
+from pubsub_cluster.language.errors import CallerError
+
+DOCS = Path(__file__).resolve().parent.parent / "docs"
+
+
+@click.command()
+@click.argument("page", required=False)
+@json_option
+def manual(page: str | None, as_json: bool) -> None:
+    """Print a page of the manual, or list the pages.
+
+    PAGE is a name, or a path as messages give it.
+
+    \b
+    Example:
+      pubsub-cluster manual language
+      pubsub-cluster manual docs/guides/checking.md
+    """
+    pages = sorted(path.relative_to(DOCS.parent).as_posix() for path in DOCS.rglob("*.md"))
+    text = "\n".join(pages)
+    if page is not None:
+        found = [name for name in pages if f"/{name}".endswith(f"/{page.removesuffix('.md')}.md")]
+        if len(found) != 1:
+            raise CallerError(
+                "this does not name one page", seen=page, limit=found or [Path(name).stem for name in pages]
+            )
+        page, text = found[0], (DOCS.parent / found[0]).read_text(encoding="utf-8")
+    if as_json:
+        emit_json({"pages": pages} if page is None else {"page": page, "text": text})
+    else:
+        click.echo(text.rstrip())
