@@ -17,10 +17,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.algorithms.interface import WHY_COMPUTED
 from pubsub_cluster.language.arrays import F8, I8
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.language.schema import Schema
@@ -156,6 +157,8 @@ def unsupported_reason(
     parts_max : int
         Of conjunctions; a set is a disjunction of equalities.
     """
+    if has_computed(expression):
+        return WHY_COMPUTED
     try:
         form = normalise(expression, schema)
     except PubSubError as refused:

@@ -17,6 +17,8 @@ from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.raw_batch import RawBatch
 from pubsub_cluster.language.schema import Schema
 
+WHY_COMPUTED = "ANY, ALL, IS, WITHIN, array positions and arithmetic need the default engine"
+
 Catalogue: TypeAlias = Sequence[tuple[int, Expression]]
 """Unique non-negative handles with their expressions."""
 

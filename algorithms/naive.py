@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.algorithms.interface import Catalogue, Matches, by_event, refuse_handle
-from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.algorithms.interface import WHY_COMPUTED, Catalogue, Matches, by_event, refuse_handle
+from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.raw_batch import RawBatch, event_values
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -22,8 +22,8 @@ class Naive:
         self._tests: dict[int, Test] = {}
 
     def supports(self, expression: Expression) -> str | None:
-        """Return None: everything is supported."""
-        return None
+        """Refuse only what needs more than the flattened values of a batch."""
+        return WHY_COMPUTED if has_computed(expression) else None
 
     def build(self, catalogue: Catalogue) -> None:
         """See `interface.Matcher`."""

@@ -15,6 +15,7 @@ from typing import Any, NoReturn, TypeAlias
 
 from pubsub_cluster.language.documents import repair_key, repair_text
 from pubsub_cluster.language.errors import DomainError, EventError, LimitError, PubSubError
+from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.raw_batch import Value
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
@@ -83,7 +84,8 @@ class EventReader:
             for name, values in found.items():
                 if len(values) > 1 and name in self._declared and self._declared[name][0].unique:
                     refuse_several(name, len(values))
-        flat = {name: tuple(values) for name, values in found.items()}
+        flat = DocumentValues(zip(found, map(tuple, found.values()), strict=True))
+        flat.build_tree = lambda: tree_of_document(event, self.scalar)
         if self.schema.types is not None:
             self.schema.types.check_event(flat)
         return flat

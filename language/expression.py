@@ -1,4 +1,6 @@
-"""The syntax tree of a subscription: `And`, `Or`, `Not` and `Atom`.
+"""The syntax tree of a subscription: `And`, `Or` and `Not` over predicates.
+
+An `Atom` can be indexed. The other predicates, `Computed`, are evaluated on candidates (`language.checks`).
 
 Constants are kept as written; a timestamp is still a string, for example. The parsers produce only
 well-formed trees, and `syntax.wellformed` checks those built by hand. Checks that need the schema are in
@@ -8,8 +10,9 @@ well-formed trees, and `syntax.wellformed` checks those built by hand. Checks th
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
-from typing import TypeAlias
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import TypeAlias, cast
 
 Constant: TypeAlias = bool | int | float | str
 
@@ -35,6 +38,7 @@ class Operator(enum.StrEnum):
     MATCHES = "matches"
     UNDER = "under"
     IN_NETWORK = "in_network"
+    WORDS = "contains words"
 
 
 COMPARISONS = frozenset({Operator.EQ, Operator.NE, Operator.LT, Operator.LE, Operator.GT, Operator.GE})
@@ -45,6 +49,7 @@ TEXT_OPERATORS = frozenset(
         Operator.CONTAINS,
         Operator.LIKE,
         Operator.MATCHES,
+        Operator.WORDS,
         Operator.IN_NETWORK,
     }
 )
@@ -59,6 +64,7 @@ IGNORE_CASE_OPERATORS = frozenset(
         Operator.CONTAINS,
         Operator.LIKE,
         Operator.MATCHES,
+        Operator.WORDS,
     }
 )
 
@@ -117,4 +123,151 @@ class Not:
     child: Expression
 
 
-Expression: TypeAlias = Atom | And | Or | Not
+ELEMENT = "@"
+"""Inside `Quantified`, the name of the element itself."""
+
+Path: TypeAlias = tuple[str | int, ...]
+"""A name, then array positions and further names: ``items[0].sku`` is ``("items", 0, "sku")``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Quantified:
+    """`condition` holds for some element at `path`, or for `every` one. Its names are relative."""
+
+    path: Path
+    condition: Expression
+    every: bool = False
+
+
+class Presence(enum.StrEnum):
+    """What `Is` looks for, spelt as in the JSON form."""
+
+    PRESENT = "is present"
+    JSON_NULL = "is json null"
+    OBJECT = "is object"
+    NOT_NULL = "is not null"
+
+
+@dataclass(frozen=True, slots=True)
+class Is:
+    """A test of the event's structure at `path`."""
+
+    path: Path
+    presence: Presence
+
+
+@dataclass(frozen=True, slots=True)
+class Reference:
+    """The value at `path`; with `as_number`, a string is read as a number."""
+
+    path: Path
+    as_number: bool = False
+
+
+ARITHMETIC_OPERATORS = ("+", "-", "*", "/", "%")
+
+
+@dataclass(frozen=True, slots=True)
+class Arithmetic:
+    """One of `ARITHMETIC_OPERATORS` on two terms."""
+
+    operator: str
+    left: Term
+    right: Term
+
+
+Term: TypeAlias = int | float | Reference | Arithmetic
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """One of `COMPARISONS` on two terms."""
+
+    operator: Operator
+    left: Term
+    right: Term
+
+
+@dataclass(frozen=True, slots=True)
+class Within:
+    """The event's `point` is at most `meters` from (`latitude`, `longitude`).
+
+    `point` has the paths of a latitude and a longitude, or the one path of a GeoJSON point or position.
+    """
+
+    point: tuple[Path, ...]
+    latitude: float
+    longitude: float
+    meters: float
+
+
+Computed: TypeAlias = Quantified | Is | Comparison | Within
+Connective: TypeAlias = And | Or | Not
+Expression: TypeAlias = Atom | Connective | Computed
+
+
+def at_path(path: Path, atom: Atom) -> Expression:
+    """Return the test of `atom`, whatever its own attribute, on the values at `path`."""
+    if len(path) == 1:
+        return replace(atom, attribute=cast(str, path[0]))
+    if atom.operator is Operator.NOT_EXISTS:
+        return Not(Quantified(path, Atom(ELEMENT, Operator.EXISTS)))
+    return Quantified(path, replace(atom, attribute=ELEMENT))
+
+
+def relative(path: Path, scope: str | None) -> Path:
+    """Return a path without its leading `ELEMENT`, which has that meaning only inside a scope."""
+    if scope is None:
+        return path
+    return path[1:] if path[0] == ELEMENT else (str(path[0]).removeprefix(f"{ELEMENT}."), *path[1:])
+
+
+def full_name(path: Path, scope: str | None = None) -> str:
+    """Return the attribute at `path`; `scope` is the full name of the enclosing `Quantified`, if any."""
+    return ".".join(step for step in (scope, *relative(path, scope)) if isinstance(step, str))
+
+
+def with_full_names(atom: Atom, scope: str | None) -> Atom:
+    """Return an atom of a `Quantified` condition with the full names of its attributes."""
+    if scope is None or atom.attribute is None:
+        return atom
+    other = None if atom.other is None else full_name((atom.other,), scope)
+    return replace(atom, attribute=full_name((atom.attribute,), scope), other=other)
+
+
+def references(*terms: Term) -> Iterator[Reference]:
+    """Yield the references of some terms, from left to right."""
+    for term in terms:
+        if isinstance(term, Arithmetic):
+            yield from references(term.left, term.right)
+        elif isinstance(term, Reference):
+            yield term
+
+
+def paths_of(predicate: Atom | Computed) -> tuple[Path, ...]:
+    """Return the paths that a predicate names, without those of a nested condition."""
+    if isinstance(predicate, Atom):
+        return tuple((name,) for name in (predicate.attribute, predicate.other) if name is not None)
+    if isinstance(predicate, Comparison):
+        return tuple(each.path for each in references(predicate.left, predicate.right))
+    return predicate.point if isinstance(predicate, Within) else (predicate.path,)
+
+
+def predicates_of(
+    expression: Expression, scope: str | None = None
+) -> Iterator[tuple[Atom | Computed, str | None]]:
+    """Yield every predicate, nested ones too, with its scope."""
+    if isinstance(expression, Not):
+        yield from predicates_of(expression.child, scope)
+    elif isinstance(expression, And | Or):
+        for child in expression.children:
+            yield from predicates_of(child, scope)
+    else:
+        yield expression, scope
+        if isinstance(expression, Quantified):
+            yield from predicates_of(expression.condition, full_name(expression.path, scope))
+
+
+def has_computed(expression: Expression) -> bool:
+    """Return whether some predicate is not an `Atom`."""
+    return any(not isinstance(predicate, Atom) for predicate, _ in predicates_of(expression))

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.limits import Limits
     from pubsub_cluster.language.lint.findings import Finding
     from pubsub_cluster.language.schema import Attribute, Schema
-    from pubsub_cluster.language.syntax.python_form import any_attribute, attr
+    from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point
     from pubsub_cluster.language.user_warnings import PubSubWarning, RefusedEventWarning, SubscriptionWarning
     from pubsub_cluster.readers import read_batches, read_events, read_subscriptions
 
@@ -77,6 +77,7 @@ __all__ = [
     "WindowError",
     "any_attribute",
     "attr",
+    "point",
     "read_batches",
     "read_events",
     "read_subscriptions",
@@ -122,6 +123,7 @@ _HOMES = {
     "read_batches": "readers",
     "read_events": "readers",
     "read_subscriptions": "readers",
+    "point": "language.syntax.python_form",
 }
 
 

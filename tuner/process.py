@@ -21,7 +21,8 @@ import zmq
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch import Payload, decode_payload
+from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
@@ -192,7 +193,8 @@ class TunerLoop:
         if raw.refused:
             return 0, []
         catalogue = self._catalogues.of(check.catalogue_segment)
-        return check_event(catalogue, event_values(raw, 0), check, self._random)
+        (values,) = exact_values(header, buffers, [0], self._schema, self._limits)
+        return check_event(catalogue, values, check, self._random)
 
     @fault_point("tuner.fold")
     def _build(self, request: wire.BuildLayout) -> None:

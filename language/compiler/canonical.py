@@ -30,7 +30,7 @@ RANGE: Final = PredicateKind.RANGE
 TypedConstant = tuple[ValueKind, CanonicalConstant]
 
 # Text operators that check their pattern when it is compiled.
-_COMPILED: Final = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK})
+_COMPILED: Final = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS})
 _AFFIXES: Final = frozenset({Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS})
 _ORDERED_COMPARISONS: Final = WITH_ORDER & COMPARISONS
 # Domains whose canonical values are the values themselves, by what they compare with.

@@ -9,18 +9,25 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from pubsub_cluster.language.checks.storage import CARRIERS, check_of
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 
 
 def expression_of(form: NormalForm) -> Expression:
     """Return an expression with the meaning of a normal form, for the empty schema."""
+    check = check_of(form)
+    return _indexed(form) if check is None else And((_indexed(form), check))
 
+
+def _indexed(form: NormalForm) -> Expression:
     def literal(code: int) -> Expression:
         predicate = form.predicates[code >> 1]
+        if predicate.text_operator in CARRIERS:
+            return And(())
         if code & 1 and predicate.kind is PredicateKind.EXISTS:
             return Atom(predicate.attribute, Operator.NOT_EXISTS)
-        atom = _expression_of_predicate(predicate)
+        atom = atom_of(predicate)
         return Not(atom) if code & 1 else atom
 
     if form.clauses is not None:
@@ -42,7 +49,8 @@ def _all(children: list[Expression]) -> Expression:
     return children[0] if len(children) == 1 else And(tuple(children))
 
 
-def _expression_of_predicate(predicate: Predicate) -> Expression:
+def atom_of(predicate: Predicate) -> Atom:
+    """Return a predicate as an atom over canonical values."""
     name = predicate.attribute
     match predicate.kind:
         case PredicateKind.EXISTS:
@@ -66,7 +74,7 @@ def _expression_of_predicate(predicate: Predicate) -> Expression:
             return Atom(name, operator, value, ignore_case=predicate.ignore_case)
 
 
-def _range(predicate: Predicate) -> Expression:
+def _range(predicate: Predicate) -> Atom:
     name, lo, hi = predicate.attribute, _plain(predicate.lo), _plain(predicate.hi)
     if lo is not None and lo == hi:
         return Atom(name, Operator.EQ, lo)  # booleans too, which have no order

@@ -96,6 +96,8 @@ class JsonCompiler:
                 self._literals.clear()
             self._literals[key] = literal
             return literal
+        if "where" in obj or "left" in obj or "meters" in obj:
+            raise _Fallback
         if type(value) is dict:
             raise _Fallback  # a tag may stand for any number of members
         if type(value) is list:
@@ -106,5 +108,6 @@ class JsonCompiler:
 
     def _read(self, obj: dict[str, Any]) -> Literal | None:
         atom = expression_from_json(obj, self._limits)
-        assert isinstance(atom, Atom)
+        if not isinstance(atom, Atom):
+            raise _Fallback
         return canonical_literal(atom, self._schema)

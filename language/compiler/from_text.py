@@ -20,7 +20,7 @@ from typing import Final, NamedTuple, cast
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
@@ -36,7 +36,8 @@ KEY_SIZE_MAX = 256
 
 
 def _keyword(*words: str) -> str:
-    return rf"(?ai:{'|'.join(words)}){WORD_END}"
+    alternatives = "|".join(words).replace(" ", r"\s+")
+    return f"(?ai:{alternatives}){WORD_END}"
 
 
 def _in_quotes(quote: str) -> str:
@@ -185,5 +186,6 @@ def _node(tree: Expression, codes: list[int], negated: bool) -> Node:
         return codes[cast(int, tree.value)] ^ negated
     if isinstance(tree, Not):
         return _node(tree.child, codes, not negated)
+    assert isinstance(tree, And | Or)
     children = [_node(child, codes, negated) for child in tree.children]
     return joined(isinstance(tree, And) is not negated, children)

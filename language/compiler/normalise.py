@@ -10,6 +10,8 @@ could satisfy each.
 
 The size of the DNF is computed before expansion. Beyond the limit the expression becomes a postfix program,
 which avoids exponential growth.
+
+With computed predicates, the clauses are a necessary condition and carry a check (`language.checks`).
 """
 
 from __future__ import annotations
@@ -18,13 +20,19 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
+from pubsub_cluster.language.checks.storage import with_check
 from pubsub_cluster.language.compiler.canonical import canonical_literal, intersection
+from pubsub_cluster.language.compiler.split import ADDED_LEVELS, split
 from pubsub_cluster.language.errors import ExpressionError
-from pubsub_cluster.language.expression import And, Atom, Expression, Not, Or
+from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Or
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.wellformed import check_depth
+
+
+class _NeedsCheck(Exception):
+    """The walk met a computed predicate."""
 
 
 class _Group(NamedTuple):
@@ -70,7 +78,13 @@ def normalise(
         Nested too deep.
     """
     predicates = Predicates(schema, limits)
-    return predicates.normal_form(predicates.node(expression, False, 0))
+    try:
+        return predicates.normal_form(predicates.node(expression, False, 0))
+    except _NeedsCheck:
+        necessary, check = split(expression, schema)
+    predicates = Predicates(schema, limits)
+    form = predicates.normal_form(predicates.node(necessary, False, -ADDED_LEVELS))
+    return form if never(form) else with_check(form, check)
 
 
 def never(form: NormalForm) -> bool:
@@ -96,6 +110,8 @@ class Predicates:
                 return TRUE_NODE if negated else FALSE_NODE
             predicate, predicate_negated = literal
             return 2 * self.found.setdefault(predicate, len(self.found)) + (predicate_negated is not negated)
+        if isinstance(expression, Computed):
+            raise _NeedsCheck
         depth += 1
         check_depth(depth, self.limits)
         if type(expression) is Not:

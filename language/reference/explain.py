@@ -10,13 +10,27 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
-from pubsub_cluster.language.expression import And, Atom, Expression, Not
+from pubsub_cluster.language.event_tree import element_values, flattened, members_at, tree_of
+from pubsub_cluster.language.expression import (
+    And,
+    Atom,
+    Computed,
+    Connective,
+    Expression,
+    Not,
+    Quantified,
+    Within,
+    full_name,
+    paths_of,
+)
+from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.raw_batch import Value
-from pubsub_cluster.language.reference.naive import Values, holds
+from pubsub_cluster.language.reference.naive import Values, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import format_text
+from pubsub_cluster.language.syntax.text_writer import format_path
 
 VALUE_LENGTH_MAX = 100
 TAIL_LENGTH = 40
@@ -40,6 +54,7 @@ class Explained:
     seen : dict of str to tuple of Value
         Of a predicate: the event's values of the attributes it names; an attribute that is missing has none.
     children : tuple of Explained
+        Of ANY and ALL: the condition on each element.
     """
 
     expression: Expression
@@ -50,7 +65,9 @@ class Explained:
     children: tuple[Explained, ...] = ()
 
 
-def explain(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEMA) -> Explained:
+def explain(
+    expression: Expression, values: Values, schema: Schema = EMPTY_SCHEMA, scope: str | None = None
+) -> Explained:
     """Return the truth of every node of an expression on the canonical values of one event.
 
     Raises
@@ -58,15 +75,19 @@ def explain(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEM
     DomainError, ExpressionError
         As `pubsub_cluster.language.reference.naive.compile_expression`.
     """
-    if isinstance(expression, Atom):
-        truth = holds(expression, values, schema)
-        names = [name for name in (expression.attribute, expression.other) if name is not None]
-        seen = {name: tuple(values.get(name, ())) for name in names}
-        return Explained(expression, truth, 0 if truth else 1, 1 if truth else 0, seen)
+    if not isinstance(expression, Connective):
+        truth = compile_expression(expression, schema, scope)(values)
+        elements: tuple[Explained, ...] = ()
+        if isinstance(expression, Quantified):
+            inner = full_name(expression.path, scope)
+            found = element_values(values, expression.path, scope)
+            elements = tuple(explain(expression.condition, each, schema, inner) for each in found)
+        seen = {} if elements else _seen(expression, values, scope)
+        return Explained(expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements)
     if isinstance(expression, Not):
-        child = explain(expression.child, values, schema)
+        child = explain(expression.child, values, schema, scope)
         return Explained(expression, not child.holds, child.excess, child.misses, {}, (child,))
-    children = tuple(explain(child, values, schema) for child in expression.children)
+    children = tuple(explain(child, values, schema, scope) for child in expression.children)
     misses = [child.misses for child in children]
     excess = [child.excess for child in children]
     if isinstance(expression, And):
@@ -74,6 +95,24 @@ def explain(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEM
         return Explained(expression, truth, sum(misses), min(excess, default=_NEVER), {}, children)
     truth = any(child.holds for child in children)
     return Explained(expression, truth, min(misses, default=_NEVER), sum(excess), {}, children)
+
+
+def _seen(predicate: Atom | Computed, values: Values, scope: str | None) -> dict[str, tuple[Any, ...]]:
+    """Return what a predicate reads. Computed ones also see nulls and containers, which are shown empty."""
+    paths = paths_of(predicate)
+    if isinstance(predicate, Atom):
+        return {str(path[0]): tuple(values.get(full_name(path, scope), ())) for path in paths}
+    tree, seen = tree_of(values), {}
+    if isinstance(predicate, Within):
+        pairs = coordinate_paths(predicate)
+        paths = next((pair for pair in pairs if members_at(tree, pair[0], scope)), pairs[0])
+    for path in paths:
+        members = members_at(tree, path, scope)
+        found = list(flattened(members)) or members
+        seen[format_path(path)] = tuple(
+            type(each)() if isinstance(each, dict | list) else each for each in found
+        )
+    return seen
 
 
 _NEVER = 1 << 40
@@ -119,7 +158,7 @@ def miss_count(expression: Expression, values: Values, schema: Schema = EMPTY_SC
 
 def _miss_count(node: Expression, values: Values, schema: Schema, to: bool) -> int:
     """Return the least number of predicates to change until a node is as wanted."""
-    if isinstance(node, Atom):
+    if not isinstance(node, Connective):
         return int(holds(node, values, schema) is not to)
     if isinstance(node, Not):
         return _miss_count(node.child, values, schema, not to)
@@ -135,7 +174,7 @@ def missed_predicates(explained: Explained) -> list[Explained]:
 def _changes(node: Explained, to: bool) -> list[Explained]:
     if node.holds is to:
         return []
-    if isinstance(node.expression, Atom):
+    if not isinstance(node.expression, Connective):
         return [node]
     if isinstance(node.expression, Not):
         return _changes(node.children[0], not to)
@@ -163,18 +202,21 @@ def tree_lines(explained: Explained, shown_max: int | None = CHILDREN_SHOWN_MAX)
 
 def _add_lines(node: Explained, depth: int, shown_max: int | None, lines: list[str]) -> None:
     margin = f"{'  ' * depth}{HOLDS if node.holds else FAILS} "
-    if isinstance(node.expression, Atom):
+    if not isinstance(node.expression, Connective) and not node.children:
         lines.append(margin + atom_line(node))
         return
     children = node.children
     if isinstance(node.expression, Not):
         lines.append(f"{margin}NOT")
+    elif isinstance(node.expression, Quantified):
+        title = f"{'ALL' if node.expression.every else 'ANY'} {format_path(node.expression.path)}"
+        lines.append(f"{margin}{title}  ({_elements_line(node)})")
     else:
         word = "AND" if isinstance(node.expression, And) else "OR"
         true_count = sum(child.holds for child in children)
         lines.append(f"{margin}{word}  ({true_count:,} of {len(children):,} hold)")
     if shown_max is not None and len(children) > shown_max:
-        decisive = not isinstance(node.expression, And)
+        decisive = not isinstance(node.expression, And) and not getattr(node.expression, "every", False)
         order = sorted(range(len(children)), key=lambda i: (children[i].holds is not decisive, i))
         children = tuple(children[i] for i in sorted(order[:shown_max]))
     for child in children:
@@ -186,16 +228,28 @@ def _add_lines(node: Explained, depth: int, shown_max: int | None, lines: list[s
 def atom_line(node: Explained) -> str:
     """Return a predicate with the values that the event has for it."""
     text = format_text(node.expression)
+    if isinstance(node.expression, Quantified) and node.children:
+        return f"{_short(text)}   [{_elements_line(node)}]"
     if not node.seen:
         return _short(text)
     found = [f"{name} is {_shown(values)}" for name, values in node.seen.items()]
     return f"{_short(text)}   [{', '.join(found)}]"
 
 
+def _elements_line(node: Explained) -> str:
+    return f"holds for {sum(child.holds for child in node.children):,} of {len(node.children):,} elements"
+
+
+def _literal(value: Any) -> str:
+    if isinstance(value, dict):
+        return "an object"
+    return "null" if value is None else f'"{value}"' if isinstance(value, str) else repr(value)
+
+
 def _shown(values: tuple[Value, ...]) -> str:
     if not values:
         return "missing"
-    shown = ", ".join(_short(repr(value) if not isinstance(value, str) else f'"{value}"') for value in values)
+    shown = ", ".join(_short(_literal(value)) for value in values)
     return shown if len(values) == 1 else f"[{shown}]"
 
 

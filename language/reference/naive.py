@@ -4,7 +4,7 @@ Every engine must agree with it. It evaluates each subscription's tree for each 
 an index. Its only optimisation is to compile each atom to a closure once.
 
 Rules that are easy to get wrong: an atom is false on a missing attribute and true if any value satisfies it
-(`_some`); values of different kinds never compare, and a boolean is not a number (`_KIND_OF`).
+(`_some`); values of different kinds never compare, and a boolean is not a number (`KIND_OF`).
 """
 
 from __future__ import annotations
@@ -14,11 +14,25 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NoReturn, TypeAlias
 
+from pubsub_cluster.language.checks.domains import check_domains
 from pubsub_cluster.language.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
+from pubsub_cluster.language.event_tree import element_values, tree_of
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.expression import TEXT_OPERATORS, And, Atom, Expression, Operator, Or
+from pubsub_cluster.language.expression import (
+    TEXT_OPERATORS,
+    And,
+    Atom,
+    Computed,
+    Expression,
+    Operator,
+    Or,
+    Quantified,
+    full_name,
+    with_full_names,
+)
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.raw_batch import Value
+from pubsub_cluster.language.reference.computed import COMPARE, KIND_OF, computed_holds, values_compare
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
 from pubsub_cluster.language.syntax.wellformed import check_tree
@@ -28,18 +42,8 @@ Values: TypeAlias = Mapping[str, tuple[Value, ...]]
 Test: TypeAlias = Callable[[Values], bool]
 ValueTest: TypeAlias = Callable[[Any], bool]
 
-_COMPARE: dict[Operator, Callable[[Any, Any], bool]] = {
-    Operator.EQ: python_operator.eq,
-    Operator.NE: python_operator.ne,
-    Operator.LT: python_operator.lt,
-    Operator.LE: python_operator.le,
-    Operator.GT: python_operator.gt,
-    Operator.GE: python_operator.ge,
-}
 _ORDERED = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE})
-_MATCHED = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK})
-# Kind of a value, by its exact type. Python compares int with float exactly, and text by code points.
-_KIND_OF: dict[type, str] = {bool: "boolean", int: "number", float: "number", str: "text"}
+_MATCHED = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS})
 
 
 def holds(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEMA) -> bool:
@@ -50,8 +54,12 @@ def holds(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEMA)
     return compile_expression(expression, schema)(values)
 
 
-def compile_expression(expression: Expression, schema: Schema = EMPTY_SCHEMA) -> Test:
+def compile_expression(
+    expression: Expression, schema: Schema = EMPTY_SCHEMA, scope: str | None = None
+) -> Test:
     """Return the truth of a well-formed expression as a function of an event's canonical values.
+
+    With a `scope`, it is the condition of a `Quantified` of that full name, and takes an element's values.
 
     Raises
     ------
@@ -59,13 +67,24 @@ def compile_expression(expression: Expression, schema: Schema = EMPTY_SCHEMA) ->
         A constant, an operator or a pattern that a subscription may not have.
     """
     if isinstance(expression, Atom):
-        return _atom_test(expression, schema)
+        return _atom_test(with_full_names(expression, scope), schema)
+    if isinstance(expression, Computed):
+        check_domains(expression, schema, scope)
+        if isinstance(expression, Quantified):
+            return _quantified_test(expression, schema, scope)
+        return lambda values: computed_holds(expression, tree_of(values), scope)
     if isinstance(expression, And):
-        return _all_of([compile_expression(child, schema) for child in expression.children])
+        return _all_of([compile_expression(child, schema, scope) for child in expression.children])
     if isinstance(expression, Or):
-        return _any_of([compile_expression(child, schema) for child in expression.children])
-    child_test = compile_expression(expression.child, schema)
+        return _any_of([compile_expression(child, schema, scope) for child in expression.children])
+    child_test = compile_expression(expression.child, schema, scope)
     return lambda values: not child_test(values)
+
+
+def _quantified_test(node: Quantified, schema: Schema, scope: str | None) -> Test:
+    test = compile_expression(node.condition, schema, full_name(node.path, scope))
+    quantifier = all if node.every else any
+    return lambda values: quantifier(map(test, element_values(values, node.path, scope)))
 
 
 def _all_of(tests: list[Test]) -> Test:
@@ -142,24 +161,24 @@ def _constant_test(atom: Atom, declared: Attribute | None) -> ValueTest:
         members = [canonical(member) for member in atom.value]
         return _not_in(members) if atom.operator is Operator.NOT_IN else _in(members)
     constant = canonical(atom.value)
-    kind, compare = _KIND_OF[type(constant)], _COMPARE[atom.operator]
+    kind, compare = KIND_OF[type(constant)], COMPARE[atom.operator]
     if atom.operator in _ORDERED and kind == "boolean":
         return lambda value: False
-    return lambda value: _KIND_OF[type(value)] == kind and compare(value, constant)
+    return lambda value: KIND_OF[type(value)] == kind and compare(value, constant)
 
 
 def _between(lo: Value, hi: Value, lo_open: bool, hi_open: bool) -> ValueTest:
     above = python_operator.gt if lo_open else python_operator.ge
     below = python_operator.lt if hi_open else python_operator.le
-    kind: str | None = _KIND_OF[type(lo)]
-    if kind != _KIND_OF[type(hi)] or kind == "boolean":
+    kind: str | None = KIND_OF[type(lo)]
+    if kind != KIND_OF[type(hi)] or kind == "boolean":
         kind = None  # no value has both kinds, and booleans have no order
-    return lambda value: _KIND_OF[type(value)] == kind and above(value, lo) and below(value, hi)
+    return lambda value: KIND_OF[type(value)] == kind and above(value, lo) and below(value, hi)
 
 
 def _in(members: list[Value]) -> ValueTest:
     by_kind = _by_kind(members)
-    return lambda value: value in by_kind[_KIND_OF[type(value)]]
+    return lambda value: value in by_kind[KIND_OF[type(value)]]
 
 
 def _not_in(members: list[Value]) -> ValueTest:
@@ -172,19 +191,19 @@ def _not_in(members: list[Value]) -> ValueTest:
         return lambda value: False
     (kind,) = kinds
     excluded = by_kind[kind]
-    return lambda value: _KIND_OF[type(value)] == kind and value not in excluded
+    return lambda value: KIND_OF[type(value)] == kind and value not in excluded
 
 
 def _by_kind(members: list[Value]) -> dict[str, set[Value]]:
     """Members by kind, so that 1 and True, which are equal in Python, stay apart."""
     by_kind: dict[str, set[Value]] = {"boolean": set(), "number": set(), "text": set()}
     for member in members:
-        by_kind[_KIND_OF[type(member)]].add(member)
+        by_kind[KIND_OF[type(member)]].add(member)
     return by_kind
 
 
 def _text_test(atom: Atom) -> ValueTest:
-    ignore_case, compare = atom.ignore_case, _COMPARE.get(atom.operator)
+    ignore_case, compare = atom.ignore_case, COMPARE.get(atom.operator)
     if atom.operator in _MATCHED:
         matches = compile_operator(atom.operator.value, str(atom.value), ignore_case)
         return lambda value: type(value) is str and matches(value)
@@ -218,17 +237,14 @@ def _under_test(atom: Atom, declared: Attribute | None) -> ValueTest:
 
 def _comparison_of_attributes(atom: Atom, left_name: str, right_name: str, schema: Schema) -> Test:
     _check_comparable(atom, schema.resolve(left_name), schema.resolve(right_name))
-    compare, is_ordered = _COMPARE[atom.operator], atom.operator in _ORDERED
-    prepare: Callable[[str], str] = fold if atom.ignore_case else str
 
-    def pair_holds(one: Value, other: Value) -> bool:
-        kind = _KIND_OF[type(one)]
-        if kind != _KIND_OF[type(other)] or (is_ordered and kind == "boolean"):
-            return False
-        return compare(prepare(str(one)), prepare(str(other))) if kind == "text" else compare(one, other)
+    def prepared(value: Value) -> Value:
+        return fold(value) if atom.ignore_case and isinstance(value, str) else value
 
     return lambda values: any(
-        pair_holds(one, other) for one in values.get(left_name, ()) for other in values.get(right_name, ())
+        values_compare(atom.operator, prepared(one), prepared(other))
+        for one in values.get(left_name, ())
+        for other in values.get(right_name, ())
     )
 
 

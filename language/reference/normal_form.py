@@ -10,7 +10,9 @@ import operator
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.language.values import fold
 
@@ -53,6 +55,9 @@ def predicate_holds(predicate: Predicate, values: Values) -> bool:
 
 def form_holds(form: NormalForm, values: Values) -> bool:
     """Return whether an event satisfies a normal form; `values` as `flatten_event` gives them."""
+    check = check_of(form)
+    if check is not None and not holds(check, values):
+        return False
     truth = [predicate_holds(predicate, values) for predicate in form.predicates]
     if form.clauses is not None:
         return any(all(truth[i >> 1] != bool(i & 1) for i in clause) for clause in form.clauses)

@@ -117,6 +117,11 @@ class Schema:
         """Return the declaration of `name`, or None."""
         return self._by_name.get(name)
 
+    def has_members(self, name: str) -> bool:
+        """Return whether `name` is an object with declared attributes below it."""
+        prefix = f"{name}."
+        return any(each.name.startswith(prefix) for each in self.attributes)
+
     def resolve(self, name: str) -> Attribute | None:
         """Return the declaration of `name`, or None if it is undeclared in an open schema.
 

@@ -25,6 +25,7 @@ from pubsub_cluster.language.limits import (
     check_limit,
 )
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.strings.words import phrase_needle, spaced_words
 from pubsub_cluster.language.values import fold
 
 TextTest: TypeAlias = Callable[[str], bool]
@@ -75,7 +76,7 @@ def compile_text(predicate: Predicate) -> TextTest:
 
 
 def compile_operator(operator: str, pattern: str, ignore_case: bool = False) -> TextTest:
-    """Return the test of ``prefix suffix contains like matches in_network`` with `pattern`.
+    """Return the test of a text operator with `pattern`.
 
     Raises
     ------
@@ -88,6 +89,9 @@ def compile_operator(operator: str, pattern: str, ignore_case: bool = False) -> 
         return _compile_suffix(pattern, ignore_case)
     if operator == "contains":
         return _compile_contains(pattern, ignore_case)
+    if operator == "contains words":
+        contains = _compile_contains(phrase_needle(pattern), ignore_case)
+        return lambda text: contains(spaced_words(text))
     if operator == "like":
         return compile_like(pattern, ignore_case)
     if operator == "matches":

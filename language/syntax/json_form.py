@@ -9,6 +9,11 @@ Shapes::
     {"attr": "a", "op": "between", "lo": 1, "hi": 2, "hi_open": true}
     {"attr": "a", "op": "<", "value": {"$attr": "b"}}                    two attributes of the event
     {"any": true, "op": "contains", "value": "x", "ignore_case": true}   some attribute
+    {"attr": ["items", 0, "sku"], "op": "=", "value": "x"}               a path with array positions
+    {"attr": "items", "op": "any", "where": x}                           or "all"
+    {"attr": "a", "op": "is present"}
+    {"op": ">", "left": {"*": [{"$attr": "a"}, {"$number": "b"}]}, "right": 5}
+    {"op": "within", "point": ["lat", "lon"], "meters": 5000, "lat": 52.5, "lon": 13.4}    or "attr"
 
 A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``{"$float": "-Infinity"}``,
 ``{"$int": "9007199254740993"}``, ``{"$str": [["ab", 3]]}`` (repeated pieces), and in place of a list
@@ -27,27 +32,46 @@ from typing import Any, Final
 from pubsub_cluster.language.budget import spend_expansion
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import (
+    ARITHMETIC_OPERATORS,
     COMPARISONS,
+    ELEMENT,
     And,
+    Arithmetic,
     Atom,
+    Comparison,
+    Computed,
     Constant,
     Expression,
+    Is,
     Not,
     Operator,
     Or,
+    Path,
+    Presence,
+    Quantified,
+    Reference,
+    Within,
+    at_path,
 )
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.language.syntax.comparisons import compare
+from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_hints import json_operator_hint
 from pubsub_cluster.language.syntax.wellformed import (
+    QUANTIFIER_LEVELS,
     WITH_LIST,
     WITH_TEXT,
     WITHOUT_CONSTANT,
     check_atom,
+    check_computed,
     check_depth,
     check_node_count,
+    check_path,
     checked_constant,
     list_node_count,
 )
+
+__all__ = ["expression_from_any", "expression_from_json", "expression_to_json"]
 
 _OPERATORS: Final = {operator.value: operator for operator in Operator}
 _COMPARISONS: Final = {operator.value: operator for operator in COMPARISONS}
@@ -58,6 +82,7 @@ _PLAIN_OPERATORS: Final[dict[type, dict[str, Operator]]] = {
     float: _COMPARISONS,
     bool: {"=": Operator.EQ, "!=": Operator.NE},
 }
+_PRESENCES: Final = tuple(presence.value for presence in Presence)
 _NO_OPERATORS: Final[dict[str, Operator]] = {}
 _ATTRIBUTE_KEYS: Final = frozenset({"attr", "any", "op"})
 _RANGE_KEYS: Final = _ATTRIBUTE_KEYS | {"lo", "hi", "lo_open", "hi_open"}
@@ -101,16 +126,6 @@ def expression_from_any(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression
     return expression_from_json(obj, limits)
 
 
-def expression_to_json(expression: Expression) -> dict[str, Any]:
-    """Return the JSON form; members that have their default are left out."""
-    if isinstance(expression, Atom):
-        return _atom_to_json(expression)
-    if isinstance(expression, Not):
-        return {"not": expression_to_json(expression.child)}
-    connective = "and" if isinstance(expression, And) else "or"
-    return {connective: [expression_to_json(child) for child in expression.children]}
-
-
 class _Reader:
     """Parses one JSON expression and counts its nodes."""
 
@@ -127,7 +142,7 @@ class _Reader:
         if type(obj) is not dict:
             raise ExpressionError("an expression is not an object", seen=obj, remedy=_SHAPES)
         if "op" in obj:
-            return self.plain_atom(obj) or self.atom(obj)
+            return self.plain_atom(obj) or self.predicate(obj, depth)
         if len(obj) != 1:
             raise ExpressionError(
                 "an object is neither a connective nor a predicate", seen=obj, remedy=_SHAPES
@@ -166,6 +181,59 @@ class _Reader:
         else:
             fits = value == value
         return Atom(name, operator, value) if fits else None
+
+    def predicate(self, obj: dict[str, Any], depth: int) -> Expression:
+        """Read any object that has an operator."""
+        operator = obj["op"]
+        node: Computed
+        if operator in ("any", "all"):
+            name, where = _members(obj, "attr", "where")
+            check_depth(depth + QUANTIFIER_LEVELS, self.limits)
+            self.count(1)
+            node = Quantified(self.path(name), self.node(where, depth + QUANTIFIER_LEVELS), operator == "all")
+        elif operator == "is null":
+            return self.node({"not": {**obj, "op": Presence.NOT_NULL.value}}, depth)
+        elif operator in _PRESENCES:
+            node = Is(self.path(*_members(obj, "attr")), Presence(operator))
+        elif operator == "within":
+            key = "attr" if "attr" in obj else "point"
+            point, *circle = _members(obj, key, "lat", "lon", "meters")
+            if key == "point" and (type(point) is not list or len(point) != 2):
+                raise ExpressionError("`point` lists the attributes of latitude and longitude", seen=point)
+            node = Within(tuple(map(self.path, [point] if key == "attr" else point)), *circle)
+        elif "left" in obj:
+            left, right = (self.term(side, depth) for side in _members(obj, "left", "right"))
+            node = Comparison(_operator(operator), left, right)
+        elif type(obj.get("attr")) is list and len(obj["attr"]) > 1:
+            path, atom = self.path(obj["attr"]), self.atom({**obj, "attr": ELEMENT})
+            if atom.other is None:
+                return at_path(path, atom)
+            return compare(atom.operator, Reference(path), Reference((atom.other,)), atom.ignore_case)
+        else:
+            return self.atom(obj)
+        check_computed(node, self.limits, depth)
+        return node
+
+    def path(self, value: Any) -> Path:
+        """Read a name, or a list of names and positions."""
+        path = tuple(value) if type(value) is list else (value,)
+        check_path(path, self.limits)
+        return path
+
+    def term(self, value: Any, depth: int) -> Any:
+        """Read one side of a comparison."""
+        self.count(1)
+        if type(value) is not dict or len(value) != 1:
+            return self.constant(value)
+        ((key, body),) = value.items()
+        if key in ("$attr", "$number"):
+            return Reference(self.path(body), as_number=key == "$number")
+        if key not in ARITHMETIC_OPERATORS:
+            return self.constant(value)
+        if type(body) is not list or len(body) != 2:
+            raise ExpressionError(f"`{key}` takes a list of two terms", seen=body)
+        check_depth(depth + 1, self.limits)
+        return Arithmetic(key, self.term(body[0], depth + 1), self.term(body[1], depth + 1))
 
     def atom(self, obj: dict[str, Any]) -> Atom:
         """Parse any atom, with full validation."""
@@ -298,7 +366,7 @@ def _operator(text: Any) -> Operator:
         raise ExpressionError(
             "unknown operator",
             seen=text,
-            limit=list(_OPERATORS),
+            limit=[*_OPERATORS, "any", "all", "is null", *_PRESENCES, "within"],
             remedy=json_operator_hint(text),
         )
     return operator
@@ -308,6 +376,12 @@ def _required(obj: dict[str, Any], key: str, operator: Operator) -> Any:
     if key not in obj:
         raise ExpressionError(f"`{operator}` needs `{key}`", seen=obj)
     return obj[key]
+
+
+def _members(obj: dict[str, Any], *keys: str) -> list[Any]:
+    """Return the members of a predicate that must have exactly these, beside its operator."""
+    _check_keys(obj, frozenset({"op", *keys}), obj["op"])
+    return [_required(obj, key, obj["op"]) for key in keys]
 
 
 def _flag(obj: dict[str, Any], key: str) -> bool:
@@ -329,24 +403,3 @@ def _untagged(value: dict[str, Any]) -> Any:
     if len(value) != 1:
         raise ExpressionError("a tagged constant must have exactly one member", seen=value)
     return next(iter(value.values()))
-
-
-def _atom_to_json(atom: Atom) -> dict[str, Any]:
-    obj: dict[str, Any] = {"any": True} if atom.attribute is None else {"attr": atom.attribute}
-    obj["op"] = atom.operator.value
-    if atom.other is not None:
-        obj["value"] = {"$attr": atom.other}
-    elif isinstance(atom.value, tuple):
-        obj["value"] = [_constant_to_json(member) for member in atom.value]
-    elif atom.value is not None:
-        obj["value"] = _constant_to_json(atom.value)
-    if atom.operator is Operator.BETWEEN:
-        obj.update(lo=_constant_to_json(atom.lo), hi=_constant_to_json(atom.hi))
-    obj.update({flag: True for flag in ("lo_open", "hi_open", "ignore_case") if getattr(atom, flag)})
-    return obj
-
-
-def _constant_to_json(constant: Constant | None) -> Any:
-    if isinstance(constant, float) and math.isinf(constant):
-        return {"$float": "Infinity" if constant > 0 else "-Infinity"}
-    return constant

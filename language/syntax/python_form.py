@@ -23,8 +23,26 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.language.errors import ExpressionError
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
+from pubsub_cluster.language.expression import (
+    And,
+    Arithmetic,
+    Atom,
+    Constant,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Path,
+    Presence,
+    Quantified,
+    Reference,
+    Term,
+    Within,
+    at_path,
+)
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.syntax.comparisons import compare
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
@@ -77,7 +95,6 @@ class AnyAttribute:
     """Some attribute of the event, for text operators; use the instance `any_attribute`."""
 
     __slots__ = ()
-    _name: str | None = None
 
     def prefix(self, text: str, *, ignore_case: bool = False) -> Condition:
         """The value begins with `text`."""
@@ -90,6 +107,10 @@ class AnyAttribute:
     def contains(self, text: str, *, ignore_case: bool = False) -> Condition:
         """`text` occurs in the value."""
         return self._test(Operator.CONTAINS, text, ignore_case)
+
+    def contains_words(self, phrase: str, *, ignore_case: bool = False) -> Condition:
+        """The words of `phrase` occur in the value as whole words, one after the other."""
+        return self._test(Operator.WORDS, phrase, ignore_case)
 
     def like(self, pattern: str, *, ignore_case: bool = False) -> Condition:
         """The whole value fits `pattern`: ``*`` is any run, ``?`` one character, a backslash escapes."""
@@ -104,39 +125,96 @@ class AnyAttribute:
         return self._test(Operator.IN_NETWORK, network, False)
 
     def _test(self, operator: Operator, value: Any, ignore_case: bool) -> Condition:
-        return _checked(Atom(self._name, operator, _constant(value), ignore_case=ignore_case))
+        return self._apply(Atom(None, operator, _constant(value), ignore_case=ignore_case))
+
+    def _apply(self, atom: Atom) -> Condition:
+        return _checked(atom)
 
 
-class NamedAttribute(AnyAttribute):
-    """One attribute by its name; made by `attr`."""
+class Operand:
+    """An attribute, or arithmetic on attributes, to be compared."""
 
-    __slots__ = ("_name",)
-    _name: str
+    __slots__ = ("_term",)
 
-    def __init__(self, name: str) -> None:
-        self._name = name
+    def __init__(self, term: Term) -> None:
+        self._term = term
 
-    def __eq__(self, value: ConstantLike | NamedAttribute) -> Condition:  # type: ignore[override]
+    def __eq__(self, value: ConstantLike | Operand) -> Condition:  # type: ignore[override]
         """The value equals a constant, or a value of another attribute."""
         return self._compare(Operator.EQ, value)
 
-    def __ne__(self, value: ConstantLike | NamedAttribute) -> Condition:  # type: ignore[override]
+    def __ne__(self, value: ConstantLike | Operand) -> Condition:  # type: ignore[override]
         """There is a value of the constant's kind, and it differs (unlike ``~(a == value)``)."""
         return self._compare(Operator.NE, value)
 
-    def __lt__(self, value: ConstantLike | NamedAttribute) -> Condition:
+    def __lt__(self, value: ConstantLike | Operand) -> Condition:
         return self._compare(Operator.LT, value)
 
-    def __le__(self, value: ConstantLike | NamedAttribute) -> Condition:
+    def __le__(self, value: ConstantLike | Operand) -> Condition:
         return self._compare(Operator.LE, value)
 
-    def __gt__(self, value: ConstantLike | NamedAttribute) -> Condition:
+    def __gt__(self, value: ConstantLike | Operand) -> Condition:
         return self._compare(Operator.GT, value)
 
-    def __ge__(self, value: ConstantLike | NamedAttribute) -> Condition:
+    def __ge__(self, value: ConstantLike | Operand) -> Condition:
         return self._compare(Operator.GE, value)
 
     __hash__ = None  # type: ignore[assignment]  # equality makes conditions, so it cannot find keys
+
+    def __add__(self, other: float | Operand) -> Operand:
+        return Operand(Arithmetic("+", self._term, _term(other)))
+
+    def __radd__(self, other: float) -> Operand:
+        return Operand(Arithmetic("+", _term(other), self._term))
+
+    def __sub__(self, other: float | Operand) -> Operand:
+        return Operand(Arithmetic("-", self._term, _term(other)))
+
+    def __rsub__(self, other: float) -> Operand:
+        return Operand(Arithmetic("-", _term(other), self._term))
+
+    def __mul__(self, other: float | Operand) -> Operand:
+        return Operand(Arithmetic("*", self._term, _term(other)))
+
+    def __rmul__(self, other: float) -> Operand:
+        return Operand(Arithmetic("*", _term(other), self._term))
+
+    def __truediv__(self, other: float | Operand) -> Operand:
+        return Operand(Arithmetic("/", self._term, _term(other)))
+
+    def __rtruediv__(self, other: float) -> Operand:
+        return Operand(Arithmetic("/", _term(other), self._term))
+
+    def __mod__(self, other: float | Operand) -> Operand:
+        return Operand(Arithmetic("%", self._term, _term(other)))
+
+    def __rmod__(self, other: float) -> Operand:
+        return Operand(Arithmetic("%", _term(other), self._term))
+
+    def __neg__(self) -> Operand:
+        return 0 - self
+
+    def _compare(self, operator: Operator, value: Any, ignore_case: bool = False) -> Condition:
+        return _checked(compare(operator, self._term, _term(value), ignore_case))
+
+
+class NamedAttribute(Operand, AnyAttribute):
+    """One attribute by its name; made by `attr`."""
+
+    __slots__ = ("_path",)
+    __iter__ = None  # `__getitem__` alone would make it an endless sequence
+
+    def __init__(self, name: str, *steps: str | int) -> None:
+        self._path: Path = (name, *steps)
+        super().__init__(Reference(self._path))
+
+    def __getitem__(self, step: str | int) -> NamedAttribute:
+        """An array position or a member: ``attr("items")[0]["sku"]``."""
+        steps: list[Any] = list(self._path)
+        if isinstance(step, str) and isinstance(steps[-1], str):
+            step = f"{steps.pop()}.{step}"
+        steps.append(step)
+        return NamedAttribute(*steps)
 
     def equals(self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False) -> Condition:
         """Like ``==``, optionally ignoring case."""
@@ -148,40 +226,97 @@ class NamedAttribute(AnyAttribute):
 
     def is_in(self, values: Iterable[ConstantLike], *, ignore_case: bool = False) -> Condition:
         """The value equals one of `values`."""
-        return _checked(Atom(self._name, Operator.IN, _constants(values), ignore_case=ignore_case))
+        return self._apply(Atom(None, Operator.IN, _constants(values), ignore_case=ignore_case))
 
     def not_in(self, values: Iterable[ConstantLike], *, ignore_case: bool = False) -> Condition:
         """There is a value that differs, within its kind, from every one of `values`."""
-        return _checked(Atom(self._name, Operator.NOT_IN, _constants(values), ignore_case=ignore_case))
+        return self._apply(Atom(None, Operator.NOT_IN, _constants(values), ignore_case=ignore_case))
 
     def between(
         self, lo: ConstantLike, hi: ConstantLike, *, lo_open: bool = False, hi_open: bool = False
     ) -> Condition:
         """One value lies between `lo` and `hi`, the ends included unless they are open."""
         ends = {"lo": _bound(lo, not lo_open), "hi": _bound(hi, hi_open)}
-        return _checked(Atom(self._name, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open))
+        return self._apply(Atom(None, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open))
 
     def exists(self) -> Condition:
         """The event has the attribute."""
-        return _checked(Atom(self._name, Operator.EXISTS))
+        return self._apply(Atom(None, Operator.EXISTS))
 
     def not_exists(self) -> Condition:
         """The event lacks the attribute."""
-        return _checked(Atom(self._name, Operator.NOT_EXISTS))
+        return self._apply(Atom(None, Operator.NOT_EXISTS))
 
     def under(self, path: str) -> Condition:
         """The value is this node of the declared tree or a descendant."""
         return self._test(Operator.UNDER, path, False)
 
+    def any(self, condition: Condition) -> Condition:
+        """Some element satisfies `condition`, whose names are relative; ``attr("@")`` is the element."""
+        return _checked(Quantified(self._path, to_expression(condition)))
+
+    def all(self, condition: Condition) -> Condition:
+        """Every element satisfies `condition`; true if there is none."""
+        return _checked(Quantified(self._path, to_expression(condition), every=True))
+
+    def is_null(self) -> Condition:
+        """The attribute is missing, null or an empty array."""
+        return ~self.is_not_null()
+
+    def is_not_null(self) -> Condition:
+        """The attribute has a value or an object."""
+        return _checked(Is(self._path, Presence.NOT_NULL))
+
+    def is_json_null(self) -> Condition:
+        """The event has an explicit null here."""
+        return _checked(Is(self._path, Presence.JSON_NULL))
+
+    def is_present(self) -> Condition:
+        """The key is there, whatever its value."""
+        return _checked(Is(self._path, Presence.PRESENT))
+
+    def is_object(self) -> Condition:
+        """The event has an object here."""
+        return _checked(Is(self._path, Presence.OBJECT))
+
+    def as_number(self) -> Operand:
+        """The value as a number, also if it is a string such as ``"25"``."""
+        return Operand(Reference(self._path, as_number=True))
+
+    def within(self, *, meters: float, lat: float, lon: float) -> Condition:
+        """This GeoJSON point is at most `meters` from (`lat`, `lon`)."""
+        return Point(self._path).within(meters=meters, lat=lat, lon=lon)
+
     def __repr__(self) -> str:
-        return f"attr({self._name!r})"
+        return f"attr({self._path[0]!r})" + "".join(f"[{step!r}]" for step in self._path[1:])
 
     def _compare(self, operator: Operator, value: Any, ignore_case: bool = False) -> Condition:
-        if isinstance(value, NamedAttribute):
-            return _checked(Atom(self._name, operator, ignore_case=ignore_case, other=value._name))
+        if isinstance(value, Operand):
+            return super()._compare(operator, value, ignore_case)
         if operator in (Operator.EQ, Operator.NE) and len(_spellings(value)) > 1:
             return (self.is_in if operator is Operator.EQ else self.not_in)([value], ignore_case=ignore_case)
         return self._test(operator, _bound(value, operator in (Operator.GE, Operator.LT)), ignore_case)
+
+    def _apply(self, atom: Atom) -> Condition:
+        return _checked(at_path(self._path, atom))
+
+
+class Point:
+    """An event's position on the earth; made by `point`."""
+
+    def __init__(self, *paths: Path) -> None:
+        self._paths = paths
+
+    def within(self, *, meters: float, lat: float, lon: float) -> Condition:
+        """The point is at most `meters` from (`lat`, `lon`)."""
+        return _checked(Within(self._paths, _constant(lat), _constant(lon), _constant(meters)))
+
+
+def point(latitude: str | NamedAttribute, longitude: str | NamedAttribute) -> Point:
+    """The point in two attributes: ``point("lat", "lon").within(meters=500, lat=52.5, lon=13.4)``."""
+    return Point(
+        *(each._path if isinstance(each, NamedAttribute) else (each,) for each in (latitude, longitude))
+    )
 
 
 any_attribute = AnyAttribute()
@@ -207,7 +342,7 @@ def to_expression(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:
     """
     if isinstance(obj, Condition):
         obj = obj.expression
-    if isinstance(obj, And | Or | Not | Atom):
+    if isinstance(obj, Expression):
         check_tree(obj, limits)
         return obj
     if not isinstance(obj, str | dict):
@@ -219,9 +354,16 @@ def to_expression(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:
     return expression_from_any(obj, limits)
 
 
-def _checked(atom: Atom) -> Condition:
-    check_atom(atom)
-    return Condition(atom)
+def _checked(expression: Expression) -> Condition:
+    if isinstance(expression, Atom):
+        check_atom(expression)
+    else:
+        check_tree(expression)
+    return Condition(expression)
+
+
+def _term(value: Any) -> Any:
+    return value._term if isinstance(value, Operand) else _constant(value)
 
 
 def _operands(condition: Condition, connective: type[And] | type[Or]) -> tuple[Expression, ...]:

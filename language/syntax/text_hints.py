@@ -14,12 +14,12 @@ from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted, 
 
 OPERATORS_TEXT: Final = (
     "Operators: = != < <= > >= IN NOT IN BETWEEN EXISTS NOT EXISTS PREFIX SUFFIX CONTAINS LIKE MATCHES UNDER "
-    "IN_NETWORK (docs/reference/language.md)."
+    "IN_NETWORK CONTAINS WORDS IS WITHIN (docs/reference/language.md)."
 )
-_COMPARISONS: Final = frozenset({"=", "!=", "<>", "<", "<=", ">", ">="})
+_COMPARISONS: Final = frozenset({"=", "==", "!=", "<>", "<", "<=", ">", ">="})
 _CONSTANT_WORDS: Final = frozenset({"TRUE", "FALSE", "INF"})
 _WORDS: Final = {
-    "IS": "Write EXISTS name or NOT EXISTS name; there is no null.",
+    "ESCAPE": "ESCAPE belongs to the sql dialect. Here, a backslash escapes * and ? in a pattern.",
     "STARTSWITH": "Write PREFIX.", "STARTS": "Write PREFIX.", "STARTS_WITH": "Write PREFIX.",
     "BEGINSWITH": "Write PREFIX.", "BEGINS": "Write PREFIX.",
     "ENDSWITH": "Write SUFFIX.", "ENDS": "Write SUFFIX.", "ENDS_WITH": "Write SUFFIX.",
@@ -30,7 +30,7 @@ _WORDS: Final = {
     "GT": "Write >.", "GE": "Write >=.",
 }  # fmt: skip
 _PAIRS: Final = {
-    ("=", "="): "Write = once.",
+    ("==", "="): "Write = or ==.",
     ("!=", "="): "Write !=.",
     ("=", ">"): "Write >=.",
     ("=", "<"): "Write <=.",
@@ -40,7 +40,7 @@ _JSON_SYNONYMS: Final = {
     "=>": ">=", "=<": "<=", "==": "=", "===": "=", "<>": "!=", "!==": "!=", "eq": "=", "ne": "!=", "lt": "<",
     "le": "<=", "lte": "<=", "gt": ">", "ge": ">=", "gte": ">=", "nin": "not in", "not_in": "not in",
     "startswith": "prefix", "starts_with": "prefix", "endswith": "suffix", "ends_with": "suffix",
-    "regex": "matches", "regexp": "matches", "is null": "not exists", "is not null": "exists",
+    "regex": "matches", "regexp": "matches",
 }  # fmt: skip
 
 
@@ -48,9 +48,11 @@ def hint(tokens: Sequence[Token], cursor: int) -> str:
     """Return advice about the token at `cursor`, which the parser did not expect; empty without any."""
     token, before = tokens[cursor], tokens[cursor - 1] if cursor else None
     if token.kind is TokenKind.SIGN and before is not None:
+        if token.value in ("*", "%", "/"):
+            return "Paths and patterns go in quotes, and a name that contains this character in backquotes."
+        if token.value in _COMPARISONS and before.kind is not TokenKind.SIGN:
+            return "Comparisons cannot be chained. Join them with AND, or write BETWEEN."
         return _PAIRS.get((str(before.value), str(token.value)), "")
-    if token.kind is TokenKind.STRING and before is not None and before.kind is TokenKind.STRING:
-        return "Quotes are not doubled: write a backslash before a quote inside, or use the other quote."
     if token.kind is TokenKind.WORD:
         return _WORDS.get(token.keyword, "")
     return ""
@@ -96,9 +98,11 @@ def bare_right_sides(text: str) -> list[tuple[str, str]]:
     tokens = tokens_of(text)
     return [
         (str(left.value), str(right.value))
-        for left, sign, right in zip(tokens, tokens[1:], tokens[2:], strict=False)
+        for left, sign, right, after in zip(tokens, tokens[1:], tokens[2:], tokens[3:], strict=False)
         if sign.kind is TokenKind.SIGN
         and sign.value in _COMPARISONS
         and right.kind is TokenKind.WORD
+        and left.kind in (TokenKind.WORD, TokenKind.NAME)
+        and (after.kind in (TokenKind.WORD, TokenKind.END) or after.value in (")", ","))
         and right.keyword not in _CONSTANT_WORDS
     ]

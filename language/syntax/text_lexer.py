@@ -19,11 +19,7 @@ _SNIPPET_SIZE: Final = 72
 _CHARACTER_HINTS: Final = {
     "&": "Write AND.",
     "|": "Write OR.",
-    "!": "Write NOT in front of the predicate, or != for a comparison.",
-    "/": "Arithmetic is not supported. Paths and patterns go in quotes.",
     "~": "Write MATCHES for a regular expression, NOT for a negation.",
-    "%": "Arithmetic is not supported. In a quoted LIKE pattern, use * for any run of characters.",
-    "*": "Arithmetic is not supported. Wildcard patterns go in quotes after LIKE.",
     ";": "Remove the semicolon. If this is a CSV row, convert the file to one expression or JSON object "
     "per line.",
     "{": "Braces belong to the JSON form; the text form uses parentheses.",
@@ -70,17 +66,20 @@ WORD_END: Final = r"(?![\w.$@:-])"
 NUMBER: Final = rf"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?{WORD_END}"
 _TOKEN: Final = re.compile(
     rf"""\s*(?:
-      (?P<number>{NUMBER})
+      (?P<number>{NUMBER}|-?\.[0-9]+{WORD_END}|[0-9]*\.?[0-9]+(?=(?:km|mi|m)\s+of\b))
     | (?P<infinity>-inf{WORD_END})
+    | (?P<raw>r"[^"]*"|r'[^']*')
     | (?P<word>{BARE_NAME.pattern})
-    | (?P<quoted>"(?:[^"\\]+|\\.)*+"|'(?:[^'\\]+|\\.)*+'|`(?:[^`\\]+|\\.)*+`)
-    | (?P<sign><=|>=|!=|<>|[=<>()\[\],])
+    | (?P<quoted>"(?:[^"\\]++|\\.|"")*+"|'(?:[^'\\]++|\\.|'')*+'|`(?:[^`\\]++|\\.)*+`)
+    | (?P<connective>&&|\|\||!(?![=~]))
+    | (?P<sign><=|>=|!=|<>|==|[=<>()\[\],+*/%]|-(?![0-9])|(?<=\])\.)
     | (?P<end>\Z)
     )""",
     re.VERBOSE | re.DOTALL | re.IGNORECASE,
 )
-_ESCAPE: Final = re.compile(r"\\(?:u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.))", re.DOTALL)
+_ESCAPE: Final = re.compile(r"\\(?:u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.))|''|\"\"", re.DOTALL)
 _ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", '"': '"', "'": "'", "`": "`"}
+_CONNECTIVES: Final = {"&&": "AND", "||": "OR", "!": "NOT"}
 _INT_SIZE_MAX: Final = 20
 
 
@@ -94,7 +93,8 @@ def tokens_of(text: str) -> list[Token]:
             raise _no_token(text, position)
         group = str(found.lastgroup)
         start = found.start(group)
-        tokens.append(_token(text, group, found[group], start))
+        is_regex = bool(tokens) and tokens[-1].keyword == "MATCHES"
+        tokens.append(_token(text, group, found[group], start, is_regex))
         position = found.end()
         if not len(tokens) % 1_024:
             check_tokens(len(tokens))
@@ -126,14 +126,18 @@ def quoted(text: str, quote: str = '"') -> str:
     return f"{quote}{body}{quote}"
 
 
-def _token(text: str, group: str, lexeme: str, start: int) -> Token:
+def _token(text: str, group: str, lexeme: str, start: int, is_regex: bool) -> Token:
     if group == "number":
         return Token(TokenKind.NUMBER, number_of(text, lexeme, start), start)
     if group == "infinity":
         return Token(TokenKind.NUMBER, float("-inf"), start)
     if group == "quoted":
         kind = TokenKind.NAME if lexeme[0] == "`" else TokenKind.STRING
-        return Token(kind, unquoted(text, lexeme, start), start)
+        return Token(kind, unquoted(text, lexeme, start, is_regex), start)
+    if group == "raw":
+        return Token(TokenKind.STRING, lexeme[2:-1], start)
+    if group == "connective":
+        return Token(TokenKind.WORD, lexeme, start, _CONNECTIVES[lexeme])
     if group == "word":
         return Token(TokenKind.WORD, lexeme, start, lexeme.upper())
     return Token(TokenKind.SIGN if group == "sign" else TokenKind.END, lexeme, start)
@@ -153,15 +157,21 @@ def number_of(text: str, lexeme: str, start: int) -> int | float:
     return number
 
 
-def unquoted(text: str, lexeme: str, start: int) -> str:
-    """Return the content of the quotes at `start` of `text`; raises `TextSyntaxError`."""
+def unquoted(text: str, lexeme: str, start: int, is_regex: bool = False) -> str:
+    """Return the content of the quotes at `start` of `text`; raises `TextSyntaxError`.
+
+    In a regular expression, unknown escapes are left to RE2.
+    """
+    quote = lexeme[0]
     if "\\" not in lexeme:
-        return lexeme[1:-1]
+        return lexeme[1:-1].replace(2 * quote, quote)
 
     def replaced(escape: re.Match[str]) -> str:
+        if escape.lastindex is None:
+            return escape[0].replace(2 * quote, quote)
         code_point = escape[1] or escape[2]
         if code_point is None:
-            char = _ESCAPES.get(escape[3])
+            char = _ESCAPES.get(escape[3], escape[0] if is_regex else None)
         else:
             char = chr(int(code_point, 16)) if int(code_point, 16) <= 0x10FFFF else None
         if char is None:
@@ -170,7 +180,8 @@ def unquoted(text: str, lexeme: str, start: int) -> str:
                 start + 1 + escape.start(),
                 "unknown escape in quotes",
                 seen=escape[0],
-                advice=r"Valid escapes: \\ \" \' \` \n \t \r \uXXXX \UXXXXXXXX; write \\ for a backslash.",
+                advice=r"Valid escapes: \\ \" \' \` \n \t \r \uXXXX \UXXXXXXXX; write \\ for a backslash, "
+                "or use a raw string: r'...'.",
             )
         return char
 
@@ -193,18 +204,13 @@ def _no_token(text: str, position: int) -> TextSyntaxError:
         return error_at(
             text, start, "a quote is not closed", seen=char, advice="Close it, or write \\ before it."
         )
-    if (
-        char in "+-"
-        and text[start + 1 : start + 2].isspace()
-        and not text[:start].rstrip().endswith(tuple("=<>([,"))
-    ):
-        return error_at(text, start, "unexpected character", seen=char, advice="Arithmetic is not supported.")
     if char.isdigit() or char in "-.+":
         return error_at(
             text,
             start,
             "not a number",
             seen=text[start : start + 24].split()[0],
-            advice="Strings and dates go in quotes; names that begin like a number go in backquotes.",
+            advice="Strings and dates go in quotes; names that begin like a number go in backquotes; "
+            "a subtraction needs spaces around the minus sign.",
         )
     return error_at(text, start, "unexpected character", seen=char, advice=_CHARACTER_HINTS.get(char, ""))

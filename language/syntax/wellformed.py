@@ -11,16 +11,26 @@ from typing import Any, Final
 
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import (
+    ARITHMETIC_OPERATORS,
     COMPARISONS,
     IGNORE_CASE_OPERATORS,
     TEXT_OPERATORS,
     And,
+    Arithmetic,
     Atom,
+    Comparison,
+    Computed,
     Constant,
     Expression,
+    Is,
     Not,
     Operator,
     Or,
+    Presence,
+    Quantified,
+    Reference,
+    Within,
+    paths_of,
 )
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.language.values import check_name, utf8_size_bytes
@@ -29,6 +39,11 @@ WITHOUT_CONSTANT: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS})
 WITH_LIST: Final = frozenset({Operator.IN, Operator.NOT_IN})
 WITH_TEXT: Final = TEXT_OPERATORS | {Operator.UNDER}
 WITH_ORDER: Final = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN})
+
+QUANTIFIER_LEVELS: Final = 2
+"""Levels of nesting that ANY or ALL counts as."""
+PATH_STEPS_MAX: Final = 32
+POSITION_MAX: Final = 2**31 - 1
 
 
 def checked_constant(value: Any, limits: Limits = DEFAULT_LIMITS) -> Constant:
@@ -123,6 +138,70 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
                 raise ExpressionError("only strings can be compared ignoring case", seen=constant)
 
 
+def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int = 0) -> int:
+    """Check a predicate, apart from a nested condition; return the number of nodes in its terms."""
+    node_count = 0
+    if isinstance(node, Comparison):
+        if type(node.operator) is not Operator or node.operator not in COMPARISONS:
+            raise ExpressionError(f"`{node.operator}` cannot compare two terms", limit=sorted(COMPARISONS))
+        node_count = _check_term(node.left, limits, depth) + _check_term(node.right, limits, depth)
+    elif isinstance(node, Within):
+        _check_circle(node)
+    elif isinstance(node, Is) and type(node.presence) is not Presence:
+        raise ExpressionError("not a `Presence`", seen=node.presence)
+    for path in paths_of(node):
+        check_path(path, limits)
+    return node_count
+
+
+def check_path(path: Any, limits: Limits = DEFAULT_LIMITS) -> None:
+    """Raise `ExpressionError` unless `path` is a name followed by positions and names."""
+    if type(path) is not tuple or not 0 < len(path) <= PATH_STEPS_MAX:
+        raise ExpressionError("not a path", seen=path, limit=f"1 to {PATH_STEPS_MAX} names and positions")
+    for number, step in enumerate(path):
+        if number == 0 or (isinstance(step, str) and type(path[number - 1]) is int):
+            check_name(step, limits=limits)
+        elif type(step) is not int or not 0 <= step <= POSITION_MAX:
+            raise ExpressionError(
+                "not an array position",
+                seen=step,
+                limit=f"0 to {POSITION_MAX}",
+                remedy="Positions count from 0. Join consecutive names with a dot.",
+            )
+
+
+def _check_term(term: Any, limits: Limits, depth: int) -> int:
+    if isinstance(term, Arithmetic):
+        if term.operator not in ARITHMETIC_OPERATORS:
+            raise ExpressionError("unknown arithmetic", seen=term.operator, limit=list(ARITHMETIC_OPERATORS))
+        check_depth(depth + 1, limits)
+        return 1 + _check_term(term.left, limits, depth + 1) + _check_term(term.right, limits, depth + 1)
+    if not isinstance(term, Reference) and type(checked_constant(term, limits)) not in (int, float):
+        raise ExpressionError(
+            "arithmetic takes and gives numbers only",
+            seen=term,
+            remedy="A name that contains + * / or % goes in backquotes.",
+        )
+    return 1
+
+
+def _check_circle(node: Within) -> None:
+    if type(node.point) is not tuple or len(node.point) not in (1, 2):
+        raise ExpressionError(
+            "a point is one GeoJSON attribute, or a latitude and a longitude", seen=node.point
+        )
+    for name, degrees, bound in (("latitude", node.latitude, 90), ("longitude", node.longitude, 180)):
+        if type(degrees) not in (int, float) or not -bound <= degrees <= bound:
+            raise ExpressionError(
+                f"not a {name}",
+                seen=degrees,
+                limit=f"-{bound} to {bound}",
+                remedy="Give the centre in degrees, the latitude first.",
+            )
+    if type(node.meters) not in (int, float) or not 0 <= node.meters <= INT64_MAX:
+        raise ExpressionError("not a distance", seen=node.meters, limit="a finite number, 0 or more")
+
+
 def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
     """Check a whole tree: its atoms, its number of nodes, its nesting.
 
@@ -146,6 +225,11 @@ def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
             children = (node.child,) if isinstance(node, Not) else node.children
             check_depth(depth + 1, limits)
             pending.extend((child, depth + 1) for child in children)
+        elif isinstance(node, Computed):
+            node_count += check_computed(node, limits, depth)
+            if isinstance(node, Quantified):
+                check_depth(depth + QUANTIFIER_LEVELS, limits)
+                pending.append((node.condition, depth + QUANTIFIER_LEVELS))
         else:
             raise ExpressionError("an expression is made of And, Or, Not and Atom", seen=node)
         if node_count + len(pending) > limits.nodes_per_subscription_max:

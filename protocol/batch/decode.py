@@ -6,7 +6,7 @@ An invalid event is rejected by index and does not affect the rest of the batch.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -14,12 +14,12 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.language.documents import DECODERS, repair_json
-from pubsub_cluster.language.events import event_reader
+from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.language.raw_batch import RawBatch, event_values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.decode_columns import decode_columns
-from pubsub_cluster.protocol.batch.decode_rows import decode_rows
+from pubsub_cluster.protocol.batch.decode_rows import decode_event, decode_rows
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
 
@@ -75,6 +75,23 @@ def decode_some(
     if header["format"] == "columns":
         return decode_columns(header, buffers, reader, names, event_idxs)
     return decode_rows(header, buffers, reader, event_idxs)
+
+
+def exact_values(
+    header: Mapping[str, Any],
+    buffers: Sequence[Buffer],
+    event_idxs: Sequence[int],
+    schema: Schema = EMPTY_SCHEMA,
+    limits: Limits = DEFAULT_LIMITS,
+) -> Iterator[FlatEvent]:
+    """Yield accepted events for the naive matcher. Unlike a `RawBatch`, they keep their structure."""
+    reader = event_reader(schema, limits)
+    if header["format"] == "columns":
+        raw = decode_columns(header, buffers, reader)
+        return (event_values(raw, at) for at in event_idxs)
+    offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
+    documents = (data[offsets[at] : offsets[at + 1]] for at in event_idxs)
+    return (reader.flatten(decode_event(document, header["format"])) for document in documents)
 
 
 def event_as_json(header: Mapping[str, Any], buffers: Sequence[Buffer], event_idx: int) -> bytes:

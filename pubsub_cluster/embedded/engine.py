@@ -38,7 +38,8 @@ from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.timestamps import validity_us
-from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
+from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
 
@@ -274,7 +275,8 @@ class Engine:
             raw = decode_payload(header, buffers, table.schema, table.limits)
             if raw.refused:
                 raise raw.refused[0]
-            tree = explain(table.expressions([row])[0], event_values(raw, 0), table.schema)
+            (values,) = exact_values(header, buffers, [0], table.schema, table.limits)
+            tree = explain(table.expressions([row])[0], values, table.schema)
             return Explanation(id, table.is_in_window(row, self._clock.at(None) if at is None else at), tree)
 
     @property

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
+from pubsub_cluster.language.checks.storage import CARRIERS
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key, number_of_key
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -28,8 +29,12 @@ TEXT_OPERATOR_NAMES: tuple[str, ...] = (
     "<=",
     ">",
     ">=",
+    "contains words",
+    *CARRIERS,
 )
 """`Predicate.text_operator` by its number in the column ``predicate_operator``."""
+
+CARRIER_NUMBERS = tuple(map(TEXT_OPERATOR_NAMES.index, CARRIERS))
 
 FLAG_LO_OPEN = 1
 FLAG_HI_OPEN = 2

@@ -19,7 +19,16 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator
+from pubsub_cluster.language.expression import (
+    And,
+    Atom,
+    Expression,
+    Operator,
+    full_name,
+    paths_of,
+    predicates_of,
+    with_full_names,
+)
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
 from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LinePrefilter
@@ -183,23 +192,18 @@ def roots_of(name: str) -> Iterator[str]:
 
 
 def atoms_of(expression: Expression) -> Iterator[Atom]:
-    """Return all predicates of an expression, repeats included."""
-    pending = [expression]
-    while pending:
-        node = pending.pop()
-        if isinstance(node, Atom):
-            yield node
-        elif isinstance(node, Not):
-            pending.append(node.child)
-        else:
-            pending.extend(node.children)
+    """Return all atoms of an expression with their full names, repeats included."""
+    return (
+        with_full_names(each, scope) for each, scope in predicates_of(expression) if isinstance(each, Atom)
+    )
 
 
 def attributes_of(expression: Expression) -> frozenset[str | None]:
     """Return the names of all attributes that an expression reads; None stands for any attribute."""
-    atoms = list(atoms_of(expression))
-    others = (atom.other for atom in atoms if atom.other is not None)
-    return frozenset((*(atom.attribute for atom in atoms), *others))
+    names: set[str | None] = set()
+    for predicate, scope in predicates_of(expression):
+        names.update([full_name(path, scope) for path in paths_of(predicate)] or [None])
+    return frozenset(names)
 
 
 def conjuncts(expression: Expression) -> Iterator[Expression]:

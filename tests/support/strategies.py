@@ -70,6 +70,7 @@ _PATTERNS = {
     Operator.PREFIX: ("", "a", "ab", "A", "é", "ﬁ", "😀", "10."),
     Operator.SUFFIX: ("", "b", "AB", "É", "\x00", "😀"),
     Operator.CONTAINS: ("", "a", "B", "bc", "é", "k", "*"),
+    Operator.WORDS: ("a", "AB", "a b", "é", "0.0", "😀"),
     Operator.LIKE: ("*", "?", "a*", "*B?", "?b*", "", "a\\*\\?\\\\", "É", "*a*b*"),
     Operator.MATCHES: ("^a", "b$", "a|é", "[a-c]{2}", "", ".", r"\d", "K"),
     Operator.IN_NETWORK: ("10.0.0.0/8", "0.0.0.0/0", "::/0", "::ffff:0:0/96", "10.0.0.1", "10.1.2.3/8"),

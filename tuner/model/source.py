@@ -13,6 +13,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.language.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueCounts
+from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, first_clauses, literal_ranges, live_rows
 
 BLOCK_CLAUSES = 1 << 17
@@ -32,6 +33,8 @@ class Source(NamedTuple):
     program_start : int64[G+1]
     program_code : int32[]
         Literals numbered by the catalogue.
+    is_carrier : bool[predicates] or None
+        Predicates that only store a check. They always hold, so `gather` leaves them out.
     """
 
     columns: Any
@@ -41,6 +44,7 @@ class Source(NamedTuple):
     program_row: I8
     program_start: I8
     program_code: I4
+    is_carrier: npt.NDArray[np.bool_] | None = None
 
     @property
     def clause_count(self) -> int:
@@ -81,10 +85,14 @@ class Clauses(NamedTuple):
 def collect_source(columns: Any, counts: CatalogueCounts, version: int) -> Source:
     """Collect the clauses and programs of rows that are live at `version`, sorted by handle."""
     rows = live_rows(columns, counts.rows, version)
+    carriers = np.isin(columns.predicate_operator[: counts.predicates], CARRIER_NUMBERS)
+    is_carrier = carriers if carriers.any() else None
     blocks = [slice(first, first + BLOCK_CLAUSES) for first in range(0, len(rows), BLOCK_CLAUSES)]
     if all((_clauses(columns, rows[block])[1] == 1).all() for block in blocks):
         none = np.zeros(0, np.int64)
-        return Source(columns, rows, None, None, none, np.zeros(1, np.int64), np.zeros(0, np.int32))
+        return Source(
+            columns, rows, None, None, none, np.zeros(1, np.int64), np.zeros(0, np.int32), is_carrier
+        )
     clause_total = sum(int(_clauses(columns, rows[block])[1].sum()) for block in blocks)
     clause, clause_row = np.empty(clause_total, np.int32), np.empty(clause_total, np.int32)
     program_rows, programs = [np.zeros(0, np.int64)], [np.zeros(0, np.int64)]
@@ -104,7 +112,7 @@ def collect_source(columns: Any, counts: CatalogueCounts, version: int) -> Sourc
     code = columns.literal[expand_slices(start, size)]
     program_start = np.zeros(len(program_row) + 1, np.int64)
     np.cumsum(size, out=program_start[1:])
-    return Source(columns, rows, clause, clause_row, program_row, program_start, code)
+    return Source(columns, rows, clause, clause_row, program_row, program_start, code, is_carrier)
 
 
 def _clauses(columns: Any, rows: I4) -> tuple[I8, I8, npt.NDArray[np.bool_]]:
@@ -137,6 +145,10 @@ def gather(source: Source, picked: Any) -> Clauses:
         start = np.zeros(count + 1, np.int64)
         np.cumsum(size, out=start[1:])
         literal = columns.literal[expand_slices(first, size)]
+    if source.is_carrier is not None:
+        kept = np.flatnonzero(~source.is_carrier[literal >> 1])
+        start, literal = kept.searchsorted(start), literal[kept]
+        size = np.diff(start)
     return Clauses(start, literal, np.repeat(np.arange(count, dtype=np.int32), size))
 
 

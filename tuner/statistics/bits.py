@@ -45,11 +45,17 @@ def bit_probabilities(predicates: Sequence[Predicate], events: EventStatistics) 
     for name, bits in groups.items():
         known = events.texts(name)
         times, share = _frequent(known.times, SEARCHED_BYTES_MAX // len(bits))
-        needles = [needles_of(predicates[bit]) for bit in bits]
+        needles = [_needles(predicates[bit]) for bit in bits]
         hits = _hits(needles, times) / share
         estimate = (hits + UNKNOWN_PROBABILITY) / (known.event_count + 1.0)
         found[bits] = np.minimum(estimate, 1.0)
     return found
+
+
+def _needles(predicate: Predicate) -> Needles:
+    """Return a predicate's needles. For an estimate, a phrase is as likely as its substring."""
+    is_phrase = predicate.text_operator == "contains words"
+    return needles_of(predicate._replace(text_operator="contains") if is_phrase else predicate)
 
 
 def _frequent(times: Counter[bytes], size_bytes_max: int) -> tuple[Counter[bytes], float]:

@@ -15,11 +15,13 @@ import numpy as np
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.events import FlatEvent, flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
+from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries, event_values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.event_types import checked_batch
 from pubsub_cluster.protocol.batch.decode import decode_payload
+from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
 from pubsub_cluster.workers.events.flat_batch import (
@@ -55,12 +57,15 @@ class EventBatch:
         The entries of rows.
     dense : DenseColumns or None
         Columns to use as they are.
+    documents : tuple or None
+        Bytes, offsets and format of rows.
     fallback_count : int
         Rows that the scanner left to the plain decoder.
     """
 
     flat: FlatBatch | None = None
     dense: DenseColumns | None = None
+    documents: tuple[Buffer, I8, str] | None = None
     fallback_count = 0
     _raw: RawBatch | None = None
     _rows: tuple[I4, I8] | None = None
@@ -80,7 +85,8 @@ class EventBatch:
         self._decode = (header, buffers, schema, limits)
         if header["format"] in DECODERS:
             documents, offsets = memoryview(buffers[1]).cast("B"), np.frombuffer(buffers[0], np.int64)
-            self._take((scanner or Scanner(names)).read(documents, offsets, header["format"]))
+            self.documents = documents, offsets, header["format"]
+            self._take((scanner or Scanner(names)).read(*self.documents))
         elif (
             header["format"] == "columns"
             and schema.types is None
@@ -130,6 +136,14 @@ class EventBatch:
                 raw_of(self.flat, self.names) if self.flat is not None else decode_payload(*self._decode)
             )
         return self._raw
+
+    def values_of(self, event_idx: int) -> FlatEvent:
+        """Decode all of one accepted event, for the naive matcher."""
+        if self.documents is None:
+            return event_values(self.raw, event_idx)
+        data, offsets, batch_format = self.documents
+        event = decode_event(memoryview(data)[offsets[event_idx] : offsets[event_idx + 1]], batch_format)
+        return flatten_event(event, self.names.schema, self.names.limits)
 
     def forget_derived(self) -> None:
         """Drop what was computed from `flat`, after the scanner has refilled its arrays."""

@@ -17,7 +17,14 @@ from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.workers.kernels.parsing import names as kernels
 from pubsub_cluster.workers.kernels.parsing import tokens
-from pubsub_cluster.workers.kernels.parsing.scan import FORBIDDEN, PADDING_BYTES, STRINGS, UNIQUE, WANTED
+from pubsub_cluster.workers.kernels.parsing.scan import (
+    FORBIDDEN,
+    PADDING_BYTES,
+    STRINGS,
+    STRUCTURE,
+    UNIQUE,
+    WANTED,
+)
 
 LEARNED_NAMES_MAX = 65_536
 _NODES_MIN = 1_024
@@ -67,6 +74,11 @@ class NameTable:
         new = {name: flags for name in names if name not in self._flags}
         self._write_flags(new)
         self._flags.update(new)  # last, so that a call that failed can be repeated
+
+    def want_structure(self, name: str) -> None:
+        """Make the scanner emit the nulls, objects and arrays of a wanted attribute too."""
+        self._flags[name] |= STRUCTURE
+        self._write_flags({name: self._flags[name]})
 
     def numbers_of(self, names: Sequence[str]) -> I4:
         """Return the numbers of names, adding those that are new."""

@@ -30,7 +30,7 @@ def complete(
 ) -> FlatBatch:
     """Return the kernel's output with all values converted and all events read or refused."""
     view = memoryview(documents)
-    flat = _convert_values(scanned, view, batch_format, names)
+    flat = convert_values(scanned, view, batch_format, names)
     reader = event_reader(names.schema, names.limits)
     decoded: dict[int, FlatEvent] = {}
     for event in np.flatnonzero(flat.event_first == FALLBACK).tolist():
@@ -45,7 +45,7 @@ def complete(
     return _append_events(flat, len(view), decoded, names) if decoded else flat
 
 
-def _convert_values(flat: FlatBatch, documents: memoryview, batch_format: str, names: NameTable) -> FlatBatch:
+def convert_values(flat: FlatBatch, documents: memoryview, batch_format: str, names: NameTable) -> FlatBatch:
     """Convert long numbers, timestamps and enumerated values, all of which become numbers."""
     rows = np.flatnonzero(flat.kind == KIND_UNCONVERTED)
     if not len(rows):

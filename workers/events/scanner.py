@@ -30,20 +30,25 @@ class Scanner:
     names : NameTable
     wants_all : bool
         Emit every attribute, not only those that `names` wants.
+    one_offsets : int64[2]
+        Of the last document of `read_one`.
     """
 
-    def __init__(self, names: NameTable, wants_all: bool = True) -> None:
+    def __init__(self, names: NameTable, wants_all: bool = True, wants_structure: bool = False) -> None:
         self.names = names
         self.wants_all = wants_all
         limits = names.limits
         bounds = limits.name_size_bytes_max, limits.string_size_bytes_max, limits.event_values_max
         self._rules = {
-            name: [kernels.ScanRules(name == "json", everything, *bounds) for everything in (False, True)]
+            name: [
+                kernels.ScanRules(name == "json", everything, *bounds, wants_structure)
+                for everything in (False, True)
+            ]
             for name in ("json", "msgpack")
         }
         self._stack = np.empty((min(limits.nesting_depth_max, _DEPTH_MAX) + 1, kernels.FRAME_WORDS), np.int64)
         self._one, self._many = _Buffers(), _Buffers()
-        self._one_offsets = np.zeros(2, np.int64)
+        self.one_offsets = np.zeros(2, np.int64)
         self._attribute_count = self._predicate_count = 0
 
     def follow(self, catalogue: CatalogueReader, counts: CatalogueCounts) -> None:
@@ -60,11 +65,11 @@ class Scanner:
 
     def read_one(self, document: Buffer, batch_format: str) -> FlatBatch:
         """Return the values of one event; usually in the same arrays as the last time."""
-        self._one_offsets[1] = len(document)
-        row_count, left = self._scan(self._one, document, self._one_offsets, batch_format)
+        self.one_offsets[1] = len(document)
+        row_count, left = self._scan(self._one, document, self.one_offsets, batch_format)
         if left:
             return complete(
-                self._one.view(1, row_count), document, self._one_offsets, batch_format, self.names
+                self._one.view(1, row_count), document, self.one_offsets, batch_format, self.names
             )
         return self._one.first_event
 

@@ -23,6 +23,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout, frozen
+from pubsub_cluster.workers.checks.checker import Checker
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.keyed import KeyedRows, can_be_keyed
 from pubsub_cluster.workers.delta.pairs import too_many_matches
@@ -35,6 +36,7 @@ from pubsub_cluster.workers.kernels.delta import bitmaps as delta_kernels
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
+from pubsub_cluster.workers.strings.words import warm_up_words
 
 EMPTY_GENERATION = 0
 
@@ -63,6 +65,7 @@ class _Generation(NamedTuple):
     base: LayoutIndex
     delta: DeltaIndex
     base_rows: int
+    checker: Checker
 
 
 class MatchEngine:
@@ -163,6 +166,7 @@ class MatchEngine:
             batch.forget_derived()
         else:
             batch = self._one_batch = EventBatch.of_flat(flat, scanner.names)
+        batch.documents = document, scanner.one_offsets, batch_format
         return batch
 
     def _scanner(self, counts: CatalogueCounts | None, catalogue: CatalogueReader) -> Scanner:
@@ -229,7 +233,22 @@ class MatchEngine:
             raise ClusterError(
                 "no layout of this generation is attached", seen=generation, limit=sorted(self._generations)
             )
-        base, delta, base_rows = known
+        found = self._candidates(batch, known, counts, (shard_idx, shard_count), version)
+        if not known.checker.rows.follow(counts):
+            return found
+        kept = known.checker.confirm(batch, found.event_offsets, found.rows)
+        return MatchResult(kept.searchsorted(found.event_offsets), found.rows.take(kept), found.delta_us)
+
+    def _candidates(
+        self,
+        batch: EventBatch,
+        known: _Generation,
+        counts: CatalogueCounts,
+        shard: tuple[int, int],
+        version: int,
+    ) -> MatchResult:
+        """Return the rows whose clauses hold; those that have a check are not confirmed yet."""
+        base, delta, base_rows, _ = known
         limit = self._limits.matches_per_batch_max
         if not len(base.row_catalogue):
             encoded, found = None, (np.zeros(batch.event_count + 1, np.int64), _NONE)
@@ -241,7 +260,7 @@ class MatchEngine:
         if counts.rows <= base_rows:
             return MatchResult(found[0], base.row_catalogue.take(found[1]), 0)
         started_ns = time.perf_counter_ns()
-        pairs = delta.match(batch, encoded, counts, shard_idx, shard_count, version).arrays()
+        pairs = delta.match(batch, encoded, counts, *shard, version).arrays()
         delta_us = (time.perf_counter_ns() - started_ns) // 1_000
         total = len(found[1]) + len(pairs[0])
         if total > limit:
@@ -276,14 +295,24 @@ class MatchEngine:
             one_pair = frozen(np.zeros(1, np.int32))
             self._merge((np.zeros(2, np.int64), _NONE), base.row_catalogue, (one_pair, one_pair), 0)
 
-        compile_cooperatively({"match": match, "encode": warm_up_encoder, "delta": match_delta})
+        def check() -> None:
+            Checker(self._catalogue).warm_up(batch)
+            warm_up_words()
+
+        compile_cooperatively(
+            {"match": match, "encode": warm_up_encoder, "delta": match_delta, "check": check}
+        )
 
     def _attach(self, generation: int, layout: LayoutView, base_rows: int, partition_mine: U1 | None) -> None:
         mine = np.ones(len(layout.partition_cost), np.uint8) if partition_mine is None else partition_mine
         base = LayoutIndex(self._catalogue, layout, mine)
         keyed = KeyedRows(self._catalogue, layout, base.lookup) if can_be_keyed(layout) else None
         delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed)
-        self._generations[generation] = _Generation(base, delta, base_rows)
+        checkers = (each.checker for each in self._generations.values())
+        checker = next((each for each in checkers if each.catalogue is self._catalogue), None)
+        self._generations[generation] = _Generation(
+            base, delta, base_rows, checker or Checker(self._catalogue)
+        )
 
     @staticmethod
     def _merge(found: tuple[I8, I4], row_catalogue: I4, pairs: tuple[I4, I4], delta_us: int) -> MatchResult:

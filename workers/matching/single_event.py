@@ -14,6 +14,7 @@ from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.checks.checker import Checker
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -36,11 +37,18 @@ class SingleEventMatcher:
     """
 
     def __init__(
-        self, catalogue: CatalogueReader, base: LayoutIndex, delta: DeltaIndex, base_rows: int, limits: Limits
+        self,
+        catalogue: CatalogueReader,
+        base: LayoutIndex,
+        delta: DeltaIndex,
+        base_rows: int,
+        checker: Checker,
+        limits: Limits,
     ) -> None:
         self.delta_ns = 0
         self._base = base if len(base.row_catalogue) else None
         self._delta, self._base_rows = delta, base_rows
+        self._checker = checker
         self._limit = limits.matches_per_batch_max
         columns = catalogue.columns
         windows = frozen(columns.window_row), frozen(columns.window_from), frozen(columns.window_until)
@@ -80,4 +88,6 @@ class SingleEventMatcher:
         moment = counts.rows, counts.windows, version, now_us
         count = _gather_visible.call(found, moment, self._columns, self._out)
         rows = self._out[:count]
+        if count and self._checker.rows.follow(counts):
+            rows = rows.take(self._checker.confirm(event, np.array([0, count]), rows))
         return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())

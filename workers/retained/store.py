@@ -15,12 +15,14 @@ import itertools
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import orjson
 
+from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
@@ -28,6 +30,9 @@ from pubsub_cluster.protocol.batch import column_views, decode_payload, events_a
 from pubsub_cluster.workers.retained.columns import Block, block_of, joined, selected
 from pubsub_cluster.workers.retained.messages import Counts
 from pubsub_cluster.workers.retained.query import events_of
+
+if TYPE_CHECKING:
+    from pubsub_cluster.workers.retained.checks import RetainedCheck
 
 PART_EVENTS_MAX = 1 << 16
 WAITING_EVENTS_MAX = 4_096
@@ -110,6 +115,16 @@ class _Part:
     @property
     def live_count(self) -> int:
         return sum(len(batch.event_idx) for batch in self.batches if batch.is_live)
+
+    def confirmed(self, events: I8, check: RetainedCheck) -> I8:
+        """Return those of some live, ascending events that pass a check."""
+        bounds, kept = events.searchsorted(self.start), [events[:0]]
+        for place in np.flatnonzero(np.diff(bounds)).tolist():
+            batch, mine = self.batches[place], events[bounds[place] : bounds[place + 1]]
+            kept.append(
+                mine[check.confirm(batch.header, batch.buffers, batch.event_idx[mine - self.start[place]])]
+            )
+        return np.concatenate(kept)
 
 
 class RetainedEvents:
@@ -194,6 +209,7 @@ class RetainedEvents:
         self._join()
         count = 0
         found: deque[tuple[_Part, npt.NDArray[np.int64]]] = deque()
+        check = self._check_of(form)
         for part in self._parts:
             events = events_of(part.block, form)
             if not len(events):
@@ -206,6 +222,8 @@ class RetainedEvents:
             )
             if not seen.all():
                 events = events[np.repeat(seen, np.diff(part.start))[events]]
+            if check is not None:
+                events = part.confirmed(events, check)
             count += len(events)
             found.append((part, events))
         matches: deque[RetainedMatch] = deque()
@@ -218,6 +236,13 @@ class RetainedEvents:
                 batch = part.batches[place]
                 matches.appendleft(RetainedMatch(batch, int(batch.event_idx[event - int(part.start[place])])))
         return count, list(matches)
+
+    def _check_of(self, form: NormalForm) -> RetainedCheck | None:
+        if not self._parts or check_of(form) is None:
+            return None
+        from pubsub_cluster.workers.retained.checks import RetainedCheck  # imports Numba
+
+        return RetainedCheck(form, self.schema, self._limits)
 
     def _evict(self, now_us: int) -> None:
         while self._by_end and (self._by_end[0][0] <= now_us or not self._by_end[0][2].is_live):

@@ -24,6 +24,7 @@ from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.search import TextSearch
+from pubsub_cluster.workers.strings.words import WordSearch
 
 _arrange_bits = FixedSignature(kernels.arrange_bits)
 
@@ -39,12 +40,16 @@ class TextBits:
 
     def __init__(self, predicates: Sequence[Predicate]) -> None:
         self.bit_count = len(predicates)
-        texts: list[tuple[int, Predicate]] = []
+        texts: dict[type[TextSearch], list[tuple[int, Predicate]]] = {}
         self._comparisons: list[tuple[int, Predicate]] = []
         for bit, predicate in enumerate(predicates):
-            (self._comparisons if predicate.kind == PredicateKind.COMPARE else texts).append((bit, predicate))
+            if predicate.kind == PredicateKind.COMPARE:
+                self._comparisons.append((bit, predicate))
+            else:
+                search = WordSearch if predicate.text_operator == "contains words" else TextSearch
+                texts.setdefault(search, []).append((bit, predicate))
         self._compared = {str(name) for _, each in self._comparisons for name in (each.attribute, each.other)}
-        self._search = TextSearch(texts) if texts else None
+        self._searches = [search(each) for search, each in texts.items()]
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
 
@@ -58,23 +63,23 @@ class TextBits:
             Distinct within an event, in no particular order.
         """
         parts = []
-        if self._search is not None:
-            names = self._search.wanted_names
+        for search in self._searches:
+            names = search.wanted_names
             for name, entries in raw.attributes.items():
                 if entries.texts is not None and (names is None or name in names):
-                    parts.append(self._search.find(_rows_of(entries.texts, self._search.group_of(name))))
+                    parts.append(search.find(_rows_of(entries.texts, search.group_of(name))))
         attributes = _ranked_exactly(raw, self._compared) if raw.wide else raw.attributes
         return self._arranged(raw.event_count, parts, lambda name: attributes.get(name, AttributeEntries()))
 
     def evaluate_batch(self, batch: EventBatch) -> tuple[I8, I4]:
         """As `evaluate`; values by attribute are asked for only when attributes are compared."""
         parts = []
-        if self._search is not None:
+        for search in self._searches:
             if batch.flat is not None:
-                parts.append(self._search.find_flat(batch.flat, batch.rows(), batch.names))
+                parts.append(search.find_flat(batch.flat, batch.rows(), batch.names))
             else:
-                for name, texts in batch.named_texts(self._search.wanted_names):
-                    parts.append(self._search.find(_rows_of(texts, self._search.group_of(name))))
+                for name, texts in batch.named_texts(search.wanted_names):
+                    parts.append(search.find(_rows_of(texts, search.group_of(name))))
         return self._arranged(batch.event_count, parts, batch.entries_of)
 
     def _arranged(

@@ -133,7 +133,8 @@ def _read_digits(data: U1, at: int, digits: Word) -> tuple[int, Word, int]:
 
 
 @leaf
-def _read_number(data: U1, at: int, convert: bool) -> Token:
+def read_number(data: U1, at: int, convert: bool) -> Token:
+    """Read a number. Without `convert` it is only validated."""
     invalid = tokens.INVALID, at, 0, 0.0
     negative = data[Index(at)] == _MINUS
     first = at + 1 if negative else at
@@ -176,7 +177,7 @@ def read_value(data: U1, at: int, convert: bool) -> Token:
     if byte == QUOTE:
         return read_string(data, at + 1)
     if byte < COLON:
-        return _read_number(data, at, convert)
+        return read_number(data, at, convert)
     if byte == OPEN_OBJECT:
         return tokens.OBJECT, at + 1, 0, 0.0
     if byte == OPEN_ARRAY:

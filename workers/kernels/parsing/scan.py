@@ -4,8 +4,7 @@ Values of wanted attributes become entries. Everything else is validated and cou
 event is accepted never depends on the catalogue. The scanner refuses nothing itself: an event that is
 malformed, exceeds a limit, violates the schema or repeats a key is left to the plain decoder.
 
-Nulls and the start of each object pass through the main loop with their trie node, and the stack holds the
-position within every open array. Operators that need these can emit them there, under a new flag.
+For attributes flagged `STRUCTURE`, nulls, objects and arrays become entries too (`workers.checks.outline`).
 """
 
 from __future__ import annotations
@@ -13,19 +12,22 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.language.arrays import I8, U1
-from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
+    KIND_ARRAY,
     KIND_BOOLEAN,
+    KIND_NULL,
     KIND_NUMBER,
+    KIND_OBJECT,
     KIND_TEXT,
     KIND_UNCONVERTED,
     Entries,
     key_of_double,
 )
 from pubsub_cluster.workers.kernels.parsing.names import NOT_FOUND, TRIE_FULL, Trie
-from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES
+from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES, first_dot
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
@@ -36,9 +38,12 @@ ENTRIES_FULL = -4
 WANTED = 1 << 10
 UNIQUE = 1 << 11  # a second value sends the event to the plain decoder
 FORBIDDEN = 1 << 12  # any value does
+STRUCTURE = 1 << 13
 
 STRINGS = tokens.STRING | tokens.ESCAPED_STRING
-FRAME_WORDS = 5
+FRAME_WORDS = 6
+_OPEN_ENTRY = 5  # the word of a frame that has its container's entry, or -1
+_DOT = ord(".")
 
 
 class ScanRules(NamedTuple):
@@ -49,6 +54,7 @@ class ScanRules(NamedTuple):
     name_size_max: int
     text_size_max: int
     values_max: int
+    wants_structure: bool = False  # some node may be flagged `STRUCTURE`
 
 
 @leaf
@@ -65,6 +71,17 @@ def _read_key(data: U1, at: int, stop: int, is_json: bool) -> tuple[int, int, in
     if token == tokens.INVALID or data[Index(at)] != json.COLON:
         return -1, at, at
     return json.skip_space(data, at + 1), start, end
+
+
+@routine
+def _implies_structure(trie: Trie, node: int, data: U1, start: int, stop: int) -> bool:
+    """Return whether a dotted key passes through a `STRUCTURE` node, whose object has no token."""
+    for at in range(start, stop):
+        if data[at] == _DOT:
+            node, start = names.child(trie, node, data, start, at, False), at + 1
+            if node < 0 or trie.node[node, names.FLAGS] & STRUCTURE:
+                return node >= 0
+    return False
 
 
 @leaf
@@ -95,11 +112,18 @@ def _scan_event(
             token, at, whole, part = msgpack.read_value(data, at, stop)
         if token == tokens.INVALID or (depth == 0 and token != tokens.OBJECT):
             return FALLBACK, 0
+        if flags & STRUCTURE and token >= tokens.NULL:
+            if row == len(entries.name):
+                return ENTRIES_FULL, 0
+            container = KIND_OBJECT if token == tokens.OBJECT else KIND_ARRAY
+            entries.name[row], entries.kind[row] = node, KIND_NULL if token == tokens.NULL else container
+            row += 1
         if token >= tokens.OBJECT:
             if depth == len(stack):
                 return FALLBACK, 0
             frame = stack[depth]
             frame[0], frame[1], frame[2], frame[3], frame[4] = parent, parent_size, serial, position, length
+            frame[_OPEN_ENTRY] = row - 1 if flags & STRUCTURE else -1
             depth += 1
             parent, parent_size, serial, position, length = node, name_size, 0, 0, whole
             if token == tokens.OBJECT:
@@ -150,6 +174,8 @@ def _scan_event(
             depth -= 1
             frame = stack[depth]
             parent, parent_size, serial, position, length = frame[0], frame[1], frame[2], frame[3], frame[4]
+            if frame[_OPEN_ENTRY] >= 0:
+                entries.stop[frame[_OPEN_ENTRY]] = row
         if is_json and position:
             if data[Index(at)] != json.COMMA:
                 return FALLBACK, 0
@@ -164,6 +190,12 @@ def _scan_event(
             if name_size > rules.name_size_max:
                 return FALLBACK, 0
             if parent != NOT_FOUND:
+                if (
+                    rules.wants_structure
+                    and key_start + first_dot(data, key_start) < key_stop
+                    and _implies_structure(trie, parent, data, key_start, key_stop)
+                ):
+                    return FALLBACK, 0
                 node = names.descend(trie, parent, data, key_start, key_stop, rules.wants_all)
                 if node == TRIE_FULL:
                     return TRIE_FULL, 0

@@ -1,0 +1,43 @@
+"""What a schema allows in computed predicates."""
+
+from __future__ import annotations
+
+from pubsub_cluster.language.errors import DomainError
+from pubsub_cluster.language.expression import (
+    Comparison,
+    Computed,
+    Reference,
+    Within,
+    full_name,
+    paths_of,
+    references,
+)
+from pubsub_cluster.language.schema import DomainKind, Schema
+
+_NUMERIC = frozenset({DomainKind.INTEGER, DomainKind.FLOAT, DomainKind.TIMESTAMP})
+
+
+def check_domains(node: Computed, schema: Schema, scope: str | None) -> None:
+    """Raise `DomainError` for an attribute that a closed schema lacks, or whose domain does not suit."""
+    if schema.closed:
+        for path in paths_of(node):
+            if not schema.has_members(name := full_name(path, scope)):
+                schema.resolve(name)
+    allowed, read = _NUMERIC, []
+    if isinstance(node, Within):
+        read = list(map(Reference, node.point))
+    elif isinstance(node, Comparison):
+        read = list(references(node.left, node.right))
+        if read == [node.left, node.right] and not any(each.as_number for each in read):
+            allowed |= {DomainKind.STRING, DomainKind.BOOLEAN}
+    for reference in read:
+        declared = schema.get(full_name(reference.path, scope))
+        if declared is None or declared.domain in allowed:
+            continue
+        if declared.domain is not DomainKind.STRING or not reference.as_number:
+            raise DomainError(
+                f"a number is needed, and attribute {declared.name!r} has domain {declared.domain}",
+                remedy="NUMBER(name) reads a number from a string.",
+                attribute=declared.name,
+                domain=str(declared.domain),
+            )

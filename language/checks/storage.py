@@ -1,0 +1,168 @@
+"""Stores a check in a normal form, and so in the catalogue's existing columns.
+
+A check travels in *carriers*: negated predicates with an empty range. They always hold, so indexing,
+copying and compaction need not know them. One has the check's *shape*, which is its tree without the
+constants, as JSON, and is shared by similar subscriptions. Another has the constants.
+Further ones name the attributes that only the check reads, so that nobody prunes them from events.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.language.expression import (
+    ELEMENT,
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Presence,
+    Quantified,
+    Reference,
+    Term,
+    Within,
+    full_name,
+    paths_of,
+    predicates_of,
+)
+from pubsub_cluster.language.predicate import (
+    CanonicalConstant,
+    NormalForm,
+    Predicate,
+    PredicateKind,
+    ValueKind,
+)
+
+SHAPE, CONSTANTS, ATTRIBUTE = CARRIERS = ("check shape", "check constants", "check attribute")
+"""The `text_operator` of each kind of carrier."""
+
+# Only a text predicate can be on any attribute. This pattern never matches.
+_ANY_ATTRIBUTE = Predicate(
+    PredicateKind.TEXT,
+    None,
+    constants=((ValueKind.TEXT, b"nothing after the end$."),),
+    text_operator="matches",
+)
+
+
+def with_check(form: NormalForm, check: Expression) -> NormalForm:
+    """Return `form`, which must be satisfiable, with the carriers of a schema-free check."""
+    constants: list[Any] = []
+    shape = msgspec.json.encode(_shape(check, constants))
+    names: dict[str | None, None] = {}
+    for predicate, scope in predicates_of(check):
+        names.update((full_name(path, scope), None) for path in paths_of(predicate))
+        if isinstance(predicate, Atom) and predicate.attribute is None:
+            names[None] = None
+    named = {predicate.attribute for predicate in form.predicates}
+    first = min(filter(None, names), key=lambda name: name not in named, default=ELEMENT)
+    carriers = [_carrier(SHAPE, first, [shape.decode()]), _carrier(CONSTANTS, first, constants)]
+    for name in names:
+        if name not in named and name != first:
+            carriers.append(_ANY_ATTRIBUTE if name is None else _carrier(ATTRIBUTE, name, []))
+    predicates = (*form.predicates, *carriers)
+    literals = range(2 * len(form.predicates) + 1, 2 * len(predicates), 2)
+    if form.clauses is None:
+        return NormalForm(predicates, None, (*form.program, *literals, -2 * (len(literals) + 1)))
+    return NormalForm(predicates, ((*form.clauses[0], *literals), *form.clauses[1:]))
+
+
+def check_of(form: NormalForm) -> Expression | None:
+    """Return the check that a normal form carries, if any."""
+    carried = {each.text_operator: each for each in form.predicates if each.text_operator in CARRIERS}
+    if not carried:
+        return None
+    constants = [
+        value.decode() if isinstance(value, bytes) else value for _, value in carried[CONSTANTS].constants
+    ]
+    return expression_of_shape(carried[SHAPE], iter(constants).__next__)
+
+
+def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) -> Expression:
+    """Return the check of a shape carrier, calling `next_constant` for each of its constants in order."""
+    ((_, shape),) = carrier.constants
+    assert isinstance(shape, bytes)
+    expression: Expression = _filled(msgspec.json.decode(shape), next_constant)
+    return expression
+
+
+def _carrier(role: str, name: str, constants: Sequence[Any]) -> Predicate:
+    typed = tuple(map(_typed, constants))
+    return Predicate(PredicateKind.RANGE, name, ValueKind.BOOLEAN, True, None, True, False, typed, role)
+
+
+def _typed(constant: Any) -> tuple[ValueKind, CanonicalConstant]:
+    if isinstance(constant, str):
+        return ValueKind.TEXT, constant.encode()
+    return ValueKind.BOOLEAN if isinstance(constant, bool) else ValueKind.NUMBER, constant
+
+
+def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
+    """Return a node as nested lists, and append its constants. Snapshots and layouts store these lists."""
+    match node:
+        case Atom(name, Operator.BETWEEN):
+            constants += node.lo, node.hi
+            return ["between", name, node.lo_open, node.hi_open]
+        case Atom(name, operator, tuple(members)):
+            constants += members
+            return ["list", name, operator, len(members), node.ignore_case]
+        case Atom(name, operator, value):
+            constants += [] if value is None else [value]
+            return ["atom", name, operator, value is not None, node.ignore_case, node.other]
+        case And(children) | Or(children):
+            return ["and" if isinstance(node, And) else "or", *[_shape(each, constants) for each in children]]
+        case Not(child):
+            return ["not", _shape(child, constants)]
+        case Quantified(path, condition, every):
+            return ["quantified", path, _shape(condition, constants), every]
+        case Is(path, presence):
+            return ["is", path, presence]
+        case Within(point):
+            constants += node.latitude, node.longitude, node.meters
+            return ["within", *point]
+        case Comparison() | Arithmetic():
+            tag = "compare" if isinstance(node, Comparison) else "calculate"
+            return [tag, node.operator, _shape(node.left, constants), _shape(node.right, constants)]
+        case Reference(path, as_number):
+            return ["reference", path, as_number]
+    constants.append(node)
+    return ["number"]
+
+
+def _filled(shape: list[Any], constant: Callable[[], Any]) -> Any:
+    match shape:
+        case ["between", name, lo_open, hi_open]:
+            return Atom(name, Operator.BETWEEN, None, constant(), constant(), lo_open, hi_open)
+        case ["list", name, operator, count, ignore_case]:
+            members = tuple(constant() for _ in range(count))
+            return Atom(name, Operator(operator), members, ignore_case=ignore_case)
+        case ["atom", name, operator, has_value, ignore_case, other]:
+            value = constant() if has_value else None
+            return Atom(name, Operator(operator), value, ignore_case=ignore_case, other=other)
+        case ["and" | "or" as tag, *children]:
+            return (And if tag == "and" else Or)(tuple([_filled(each, constant) for each in children]))
+        case ["not", child]:
+            return Not(_filled(child, constant))
+        case ["quantified", path, condition, every]:
+            return Quantified(tuple(path), _filled(condition, constant), every)
+        case ["is", path, presence]:
+            return Is(tuple(path), Presence(presence))
+        case ["within", *point]:
+            return Within(tuple(map(tuple, point)), constant(), constant(), constant())
+        case ["compare", operator, left, right]:
+            return Comparison(Operator(operator), _filled(left, constant), _filled(right, constant))
+        case ["calculate", operator, left, right]:
+            return Arithmetic(operator, _filled(left, constant), _filled(right, constant))
+        case ["reference", path, as_number]:
+            return Reference(tuple(path), as_number)
+        case ["number"]:
+            return constant()
+    raise ValueError(f"a stored check has a node of a newer release: {shape[0]!r}")

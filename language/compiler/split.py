@@ -1,0 +1,139 @@
+"""Divides an expression with computed predicates into a necessary condition and a check.
+
+The necessary condition has only atoms, so it can be indexed. Together with the check it is equivalent to the
+expression. Negations are pushed down first: the negation of a necessary condition is not necessary.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pubsub_cluster.language.checks.domains import check_domains
+from pubsub_cluster.language.compiler.canonical import canonical_literal
+from pubsub_cluster.language.compiler.denormalise import atom_of
+from pubsub_cluster.language.expression import (
+    ELEMENT,
+    TEXT_OPERATORS,
+    And,
+    Atom,
+    Comparison,
+    Expression,
+    Not,
+    Operator,
+    Or,
+    Quantified,
+    Within,
+    full_name,
+    has_computed,
+    paths_of,
+    with_full_names,
+)
+from pubsub_cluster.language.geometry import bounding_box, coordinate_paths
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.strings.words import phrase_needle
+from pubsub_cluster.language.values import fold
+
+ADDED_LEVELS = 4
+"""A necessary condition is nested at most this much deeper than its expression."""
+
+_TRUE, _FALSE = And(()), Or(())
+_AS_PATTERN = {Operator.EQ: "{}", Operator.PREFIX: "{}*", Operator.SUFFIX: "*{}", Operator.CONTAINS: "*{}*"}
+_WILDCARD = re.compile(r"[*?\\]")
+
+
+def split(expression: Expression, schema: Schema) -> tuple[Expression, Expression]:
+    """Return the necessary condition, and the check over canonical values. Raises as `normalise`."""
+    undecided = [_canonical(each, schema, None) for each in _conjuncts(expression) if has_computed(each)]
+    check = undecided[0] if len(undecided) == 1 else And(tuple(undecided))
+    return _necessary(expression, False, schema, None), check
+
+
+def _conjuncts(expression: Expression) -> Iterator[Expression]:
+    if isinstance(expression, And):
+        for child in expression.children:
+            yield from _conjuncts(child)
+    else:
+        yield expression
+
+
+def _necessary(node: Expression, negated: bool, schema: Schema, scope: str | None) -> Expression:
+    """Return a condition on the whole event that follows if the node, or its negation, holds."""
+    if isinstance(node, Not):
+        return _necessary(node.child, not negated, schema, scope)
+    if isinstance(node, And | Or):
+        connective = And if isinstance(node, And) is not negated else Or
+        return connective(tuple([_necessary(child, negated, schema, scope) for child in node.children]))
+    if isinstance(node, Atom):
+        # What one element lacks, another may have.
+        if scope is not None and negated is not (node.operator is Operator.NOT_EXISTS):
+            return _TRUE
+        atom = with_full_names(node, scope)
+        return Not(atom) if negated else atom
+    if isinstance(node, Quantified) and node.every == negated:
+        return _necessary(node.condition, negated, schema, full_name(node.path, scope))
+    if isinstance(node, Comparison) and not negated:
+        return And(tuple(Atom(full_name(path, scope), Operator.EXISTS) for path in paths_of(node)))
+    if isinstance(node, Within) and not negated:
+        return Or(tuple(_boxes(node, schema, scope)))
+    return _TRUE
+
+
+def _boxes(node: Within, schema: Schema, scope: str | None) -> Iterator[Expression]:
+    (south, north), longitudes = bounding_box(node)
+    for paths in coordinate_paths(node):
+        latitude, longitude = (full_name(path, scope) for path in paths)
+        if schema.closed and schema.get(latitude) is None:
+            continue
+        band = Atom(latitude, Operator.BETWEEN, lo=south, hi=north)
+        for west, east in longitudes:
+            yield And((band, Atom(longitude, Operator.BETWEEN, lo=west, hi=east)))
+
+
+def _canonical(node: Expression, schema: Schema, scope: str | None) -> Expression:
+    """Return an equivalent expression that needs no schema, with the few operators that the kernel has."""
+    if isinstance(node, Not):
+        return Not(_canonical(node.child, schema, scope))
+    if isinstance(node, And | Or):
+        return type(node)(tuple([_canonical(child, schema, scope) for child in node.children]))
+    if isinstance(node, Atom):
+        return _canonical_atom(node, schema, scope)
+    check_domains(node, schema, scope)
+    if isinstance(node, Quantified):
+        return Quantified(
+            node.path, _canonical(node.condition, schema, full_name(node.path, scope)), node.every
+        )
+    return node
+
+
+def _canonical_atom(atom: Atom, schema: Schema, scope: str | None) -> Expression:
+    literal = canonical_literal(with_full_names(atom, scope), schema)
+    if literal is None:
+        return _FALSE
+    if atom.other is not None:
+        return atom
+    if atom.operator in TEXT_OPERATORS or (atom.ignore_case and atom.value != ()):
+        return _text_test(atom)
+    canonical = replace(atom_of(literal.predicate), attribute=atom.attribute)
+    return Not(canonical) if literal.negated else canonical
+
+
+def _text_test(atom: Atom) -> Expression:
+    """Return a text test as a LIKE pattern where possible, folded if it ignores case."""
+    operator = atom.operator
+    if isinstance(atom.value, tuple) or operator is Operator.NE:
+        members = atom.value if isinstance(atom.value, tuple) else (atom.value,)
+        equalities = [replace(atom, operator=Operator.EQ, value=member) for member in members]
+        if operator is Operator.IN:
+            return Or(tuple(map(_text_test, equalities)))
+        differs = [Not(_text_test(replace(each, attribute=ELEMENT))) for each in equalities]
+        return Quantified((str(atom.attribute),), And((Atom(ELEMENT, Operator.GE, ""), *differs)))
+    if operator in (Operator.MATCHES, Operator.IN_NETWORK):
+        return atom
+    text = fold(str(atom.value)) if atom.ignore_case else str(atom.value)
+    if operator in _AS_PATTERN:
+        operator, text = Operator.LIKE, _AS_PATTERN[operator].format(_WILDCARD.sub(r"\\\g<0>", text))
+    elif operator is Operator.WORDS:
+        text = f"*{phrase_needle(text)}*"  # the same phrase, and a pattern for spaced words
+    return replace(atom, operator=operator, value=text)

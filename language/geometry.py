@@ -1,0 +1,59 @@
+"""Distances on a sphere of the earth's mean radius, and bounding boxes of circles."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from pubsub_cluster.language.expression import Path, Within
+
+EARTH_RADIUS_M = 6_371_008.8
+METERS_PER_UNIT = {"m": 1, "km": 1_000, "mi": 1_609.344}
+TOLERANCE_M = 1e-6
+"""Added to every radius, so that rounding cannot separate two spellings of a point: 180 and -180."""
+
+_MARGIN_DEGREES = 1e-5  # well above the rounding errors of `is_within`
+
+
+class Box(NamedTuple):
+    """Closed ranges in degrees; two of longitude where the date line is crossed."""
+
+    latitudes: tuple[float, float]
+    longitudes: list[tuple[float, float]]
+
+
+def coordinate_paths(node: Within) -> list[tuple[Path, Path]]:
+    """Return the (latitude, longitude) paths at which the point may be found."""
+    if len(node.point) == 2:
+        return [(node.point[0], node.point[1])]
+    (path,) = node.point
+    member = (*path[:-1], f"{path[-1]}.coordinates") if isinstance(path[-1], str) else (*path, "coordinates")
+    return [((*position, 1), (*position, 0)) for position in (member, path)]
+
+
+def is_within(latitude: float, longitude: float, circle: Within) -> bool:
+    """Return whether a point is valid and inside a circle, by the haversine formula."""
+    if abs(latitude) > 90 or abs(longitude) > 180:
+        return False
+    north = math.sin(math.radians(latitude - circle.latitude) / 2)
+    east = math.sin(math.radians(longitude - circle.longitude) / 2)
+    narrowing = math.cos(math.radians(latitude)) * math.cos(math.radians(circle.latitude))
+    half_angle = (circle.meters + TOLERANCE_M) / (2 * EARTH_RADIUS_M)
+    reach = math.sin(half_angle)
+    return half_angle >= math.pi / 2 or north * north + narrowing * east * east <= reach * reach
+
+
+def bounding_box(circle: Within) -> Box:
+    """Return a box that contains a circle."""
+    radius = math.degrees(circle.meters / EARTH_RADIUS_M) + _MARGIN_DEGREES
+    south, north = circle.latitude - radius, circle.latitude + radius
+    if south <= -90 or north >= 90:
+        return Box((max(south, -90), min(north, 90)), [(-180, 180)])
+    ratio = math.sin(math.radians(radius)) / math.cos(math.radians(circle.latitude))
+    width = math.degrees(math.asin(min(ratio, 1)))
+    west, east = circle.longitude - width, circle.longitude + width
+    if west <= -180:
+        return Box((south, north), [(-180, east), (west + 360, 180)])
+    if east >= 180:
+        return Box((south, north), [(-180, east - 360), (west, 180)])
+    return Box((south, north), [(west, east)])

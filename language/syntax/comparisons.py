@@ -1,0 +1,65 @@
+"""Builds comparisons for the text and Python forms: an indexable `Atom` wherever one will do."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.language.expression import (
+    ELEMENT,
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Constant,
+    Expression,
+    Operator,
+    Or,
+    Reference,
+    Term,
+    at_path,
+)
+
+_MIRRORED: Final = {
+    Operator.LT: Operator.GT,
+    Operator.LE: Operator.GE,
+    Operator.GT: Operator.LT,
+    Operator.GE: Operator.LE,
+}
+
+
+def compare(operator: Operator, left: Any, right: Any, ignore_case: bool = False) -> Expression:
+    """Return the comparison of two terms or constants, not yet checked by `wellformed`."""
+    if isinstance(left, Constant) and _is_plain(right):
+        operator, left, right = _MIRRORED.get(operator, operator), right, left
+    if _is_plain(left) and not isinstance(right, Reference | Arithmetic):
+        return at_path(left.path, Atom(ELEMENT, operator, right, ignore_case=ignore_case))
+    if _is_plain(left) and _is_plain(right) and len(left.path) == len(right.path) == 1:
+        return Atom(left.path[0], operator, ignore_case=ignore_case, other=right.path[0])
+    if ignore_case:
+        raise ExpressionError("arithmetic and comparisons of array positions cannot ignore case")
+    return Comparison(operator, left, right)
+
+
+def term_test(term: Term, test: Atom, negated: bool = False) -> Expression:
+    """Apply the ``between`` or ``in`` of an atom to a term. Even negated, it needs the term's value."""
+    constants: Any = test.value
+    if test.operator is Operator.IN:
+        if negated and not constants:
+            return Comparison(Operator.EQ, term, term)
+        operator = Operator.NE if negated else Operator.EQ
+        return (And if negated else Or)(tuple(Comparison(operator, term, each) for each in constants))
+    if test.operator is not Operator.BETWEEN:
+        raise ExpressionError(
+            f"`{test.operator}` does not apply to arithmetic",
+            limit="comparisons, `between` and `in`",
+            remedy="A name that contains + * / or % goes in backquotes.",
+        )
+    ends: Any = ((test.lo, term, test.lo_open), (term, test.hi, test.hi_open))
+    if_open, if_closed = (Operator.GE, Operator.GT) if negated else (Operator.LT, Operator.LE)
+    sides = tuple(Comparison(if_open if is_open else if_closed, lo, hi) for lo, hi, is_open in ends)
+    return Or(sides) if negated else And(sides)
+
+
+def _is_plain(term: Any) -> bool:
+    return isinstance(term, Reference) and not term.as_number

@@ -1,0 +1,85 @@
+"""Writes expressions in the JSON form, which `json_form` describes."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from pubsub_cluster.language.expression import (
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Computed,
+    Constant,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Path,
+    Reference,
+    Term,
+    Within,
+)
+
+
+def expression_to_json(expression: Expression) -> dict[str, Any]:
+    """Return the JSON form; members that have their default are left out."""
+    if isinstance(expression, Atom):
+        return _atom_to_json(expression)
+    if isinstance(expression, Computed):
+        return _computed_to_json(expression)
+    if isinstance(expression, Not):
+        return {"not": expression_to_json(expression.child)}
+    connective = "and" if isinstance(expression, And) else "or"
+    return {connective: [expression_to_json(child) for child in expression.children]}
+
+
+def _computed_to_json(node: Computed) -> dict[str, Any]:
+    if isinstance(node, Is):
+        return {"attr": _path_to_json(node.path), "op": node.presence.value}
+    if isinstance(node, Comparison):
+        return {
+            "op": node.operator.value,
+            "left": _term_to_json(node.left),
+            "right": _term_to_json(node.right),
+        }
+    if isinstance(node, Within):
+        paths = list(map(_path_to_json, node.point))
+        point = {"point": paths} if len(paths) == 2 else {"attr": paths[0]}
+        return {**point, "op": "within", "meters": node.meters, "lat": node.latitude, "lon": node.longitude}
+    where = expression_to_json(node.condition)
+    return {"attr": _path_to_json(node.path), "op": "all" if node.every else "any", "where": where}
+
+
+def _term_to_json(term: Term) -> Any:
+    if isinstance(term, Reference):
+        return {"$number" if term.as_number else "$attr": _path_to_json(term.path)}
+    if isinstance(term, Arithmetic):
+        return {term.operator: [_term_to_json(term.left), _term_to_json(term.right)]}
+    return _constant_to_json(term)
+
+
+def _path_to_json(path: Path) -> Any:
+    return path[0] if len(path) == 1 else list(path)
+
+
+def _atom_to_json(atom: Atom) -> dict[str, Any]:
+    obj: dict[str, Any] = {"any": True} if atom.attribute is None else {"attr": atom.attribute}
+    obj["op"] = atom.operator.value
+    if atom.other is not None:
+        obj["value"] = {"$attr": atom.other}
+    elif isinstance(atom.value, tuple):
+        obj["value"] = [_constant_to_json(member) for member in atom.value]
+    elif atom.value is not None:
+        obj["value"] = _constant_to_json(atom.value)
+    if atom.operator is Operator.BETWEEN:
+        obj.update(lo=_constant_to_json(atom.lo), hi=_constant_to_json(atom.hi))
+    obj.update({flag: True for flag in ("lo_open", "hi_open", "ignore_case") if getattr(atom, flag)})
+    return obj
+
+
+def _constant_to_json(constant: Constant | None) -> Any:
+    if isinstance(constant, float) and math.isinf(constant):
+        return {"$float": "Infinity" if constant > 0 else "-Infinity"}
+    return constant

@@ -1,0 +1,216 @@
+"""Parses one predicate of the text form."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pubsub_cluster.language.errors import ExpressionError, TextSyntaxError
+from pubsub_cluster.language.expression import (
+    ELEMENT,
+    And,
+    Atom,
+    Constant,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Path,
+    Presence,
+    Reference,
+    Within,
+    at_path,
+)
+from pubsub_cluster.language.geometry import METERS_PER_UNIT
+from pubsub_cluster.language.syntax.comparisons import compare, term_test
+from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS
+from pubsub_cluster.language.syntax.text_hints import operator_hint, table_hint
+from pubsub_cluster.language.syntax.text_lexer import (
+    TokenKind,
+    error_at,
+)
+from pubsub_cluster.language.syntax.text_terms import TermParser
+from pubsub_cluster.language.syntax.wellformed import (
+    check_tree,
+)
+
+COMPARISON_SIGNS: Final = {
+    "=": Operator.EQ,
+    "==": Operator.EQ,
+    "!=": Operator.NE,
+    "<>": Operator.NE,
+    "<": Operator.LT,
+    "<=": Operator.LE,
+    ">": Operator.GT,
+    ">=": Operator.GE,
+}
+_CIRCLE: Final = "expected a circle such as WITHIN 5 km OF (52.52, 13.40)"
+
+
+class PredicateParser(TermParser):
+    """One method per kind of predicate."""
+
+    def predicate(self) -> Expression:
+        start = self.peek()
+        try:
+            expression = self.unchecked_predicate()
+            check_tree(expression, self.limits)
+        except TextSyntaxError:
+            raise
+        except ExpressionError as refused:
+            raise error_at(
+                self.text, start.position, refused.condition, seen=refused.seen, advice=refused.remedy or ""
+            ) from None
+        return expression
+
+    def unchecked_predicate(self) -> Expression:
+        if self.sees_word("NOT") or self.sees_word("EXISTS"):
+            existence = self.test(ELEMENT)
+            return at_path(self.path(), existence)
+        if self.sees_word("ANY") and self.sees_word("ATTRIBUTE", ahead=1):
+            self.cursor += 2
+            return self.test(None)
+        if self.sees_word("POINT") and self.sees_sign("(", ahead=1):
+            self.cursor += 2
+            latitude = self.path()
+            self.expect_sign(",", "POINT takes a latitude and a longitude")
+            longitude = self.path()
+            self.expect_sign(")", "POINT takes a latitude and a longitude")
+            return self.circle((latitude, longitude))
+        start = self.cursor
+        if not self.sees_term():
+            self.name()  # raises
+        left = self.side()
+        if (operator := self.comparison_sign()) is not None:
+            right = self.side(after_equality=operator in (Operator.EQ, Operator.NE))
+            if not isinstance(left, Constant) or not isinstance(right, Constant):
+                return compare(operator, left, right, self.ignore_case())
+        elif isinstance(left, Reference) and not left.as_number:
+            return self.attribute_test(left.path)
+        elif not isinstance(left, Constant):
+            negated = self.accept_word("NOT")
+            return term_test(left, self.test(ELEMENT), negated)
+        elif self.accept_word("IN") and self.sees_name():
+            return compare(Operator.EQ, Reference(self.path()), left, self.ignore_case())
+        self.cursor = start
+        raise self.unexpected("expected the name of an attribute", "An unusual name goes in backquotes.")
+
+    def sees_term(self) -> bool:
+        token = self.peek()
+        is_constant = token.kind in (TokenKind.NUMBER, TokenKind.STRING) or token.keyword in CONSTANT_WORDS
+        return is_constant or self.sees_name() or self.sees_sign("(") or self.sees_sign("-")
+
+    def comparison_sign(self) -> Operator | None:
+        token = self.peek()
+        operator = COMPARISON_SIGNS.get(token.value) if token.kind is TokenKind.SIGN else None
+        self.cursor += operator is not None
+        return operator
+
+    def attribute_test(self, path: Path) -> Expression:
+        token = self.peek()
+        if token.kind is TokenKind.END or token.keyword in ("AND", "OR") or self.sees_sign(")"):
+            return at_path(path, Atom(ELEMENT, Operator.EQ, True))
+        if self.accept_word("IS"):
+            return self.presence(path)
+        if self.sees_word("WITHIN"):
+            return self.circle((path,))
+        if self.peek(1).keyword not in ("IN", "EXISTS") and self.accept_word("NOT"):
+            # Like NOT IN and !=, and as in SQL, this is false on a missing attribute.
+            return And(
+                (at_path(path, Atom(ELEMENT, Operator.EXISTS)), Not(at_path(path, self.test(ELEMENT))))
+            )
+        return at_path(path, self.test(ELEMENT))
+
+    def test(self, subject: str | None) -> Atom:
+        """Read an operator and its constants."""
+        if (operator := self.comparison_sign()) is not None:
+            return Atom(subject, operator, self.constant(), ignore_case=self.ignore_case())
+        if self.accept_word("EXISTS"):
+            return Atom(subject, Operator.EXISTS)
+        if self.accept_word("BETWEEN"):
+            lo = self.constant()
+            self.expect_word("AND", "BETWEEN needs AND between its two ends")
+            return Atom(subject, Operator.BETWEEN, lo=lo, hi=self.constant())
+        if self.accept_word("IN"):
+            return self.membership(subject)
+        if self.accept_word("NOT"):
+            if self.accept_word("EXISTS"):
+                return Atom(subject, Operator.NOT_EXISTS)
+            self.expect_word("IN", "this NOT belongs in front of the predicate")
+            self.expect_sign("(", "NOT IN needs a list in parentheses")
+            return Atom(subject, Operator.NOT_IN, self.constants(), ignore_case=self.ignore_case())
+        token = self.peek()
+        operator = TEXT_KEYWORDS.get(token.keyword)
+        if operator is None:
+            advice = table_hint(self.text, token) if self.cursor == 1 else ""
+            raise self.unexpected("expected an operator", advice or operator_hint(token, TEST_KEYWORDS))
+        self.cursor += 1
+        if operator is Operator.CONTAINS and (self.accept_word("WORDS") or self.accept_word("WORD")):
+            operator = Operator.WORDS
+        return Atom(subject, operator, self.constant(), ignore_case=self.ignore_case())
+
+    def presence(self, path: Path) -> Expression:
+        """Read what follows IS."""
+        negated = self.accept_word("NOT")
+        test: Expression
+        if self.accept_word("NULL"):
+            test, negated = Is(path, Presence.NOT_NULL), not negated
+        elif self.accept_word("JSON"):
+            self.expect_word("NULL", "expected NULL")
+            test = Is(path, Presence.JSON_NULL)
+        elif self.accept_word("PRESENT"):
+            test = Is(path, Presence.PRESENT)
+        elif self.accept_word("OBJECT"):
+            test = Is(path, Presence.OBJECT)
+        elif self.sees_word("TRUE") or self.sees_word("FALSE"):
+            test = at_path(path, Atom(ELEMENT, Operator.EQ, self.constant()))
+        else:
+            raise self.unexpected("IS takes NULL, JSON NULL, PRESENT, OBJECT, TRUE or FALSE", "Write =.")
+        return Not(test) if negated else test
+
+    def circle(self, point: tuple[Path, ...]) -> Within:
+        self.expect_word("WITHIN", _CIRCLE)
+        distance, unit = self.peek(), METERS_PER_UNIT.get(self.peek(1).keyword.lower())
+        if distance.kind is not TokenKind.NUMBER or unit is None:
+            raise self.unexpected(_CIRCLE, f"Units: {', '.join(METERS_PER_UNIT)}.")
+        self.cursor += 2
+        self.expect_word("OF", _CIRCLE)
+        self.accept_word("POINT")
+        self.expect_sign("(", _CIRCLE)
+        latitude: Any = self.constant()
+        self.expect_sign(",", _CIRCLE)
+        longitude: Any = self.constant()
+        self.expect_sign(")", _CIRCLE)
+        return Within(point, latitude, longitude, distance.value * unit)
+
+    def membership(self, subject: str | None) -> Atom:
+        """Read what follows IN: a list or an interval."""
+        opening = self.peek()
+        if self.accept_sign("("):
+            constants = self.constants(closings=")][")
+            if self.tokens[self.cursor - 1].value == ")":
+                return Atom(subject, Operator.IN, constants, ignore_case=self.ignore_case())
+        elif self.accept_sign("[") or self.accept_sign("]"):
+            constants = self.constants(closings=")][")
+        else:
+            raise self.unexpected("IN needs a list in parentheses or an interval in brackets")
+        if len(constants) != 2:
+            raise error_at(
+                self.text,
+                opening.position,
+                "an interval must have two ends",
+                advice="A list is written in parentheses.",
+            )
+        return Atom(
+            subject,
+            Operator.BETWEEN,
+            lo=constants[0],
+            hi=constants[1],
+            lo_open=opening.value != "[",
+            hi_open=self.tokens[self.cursor - 1].value != "]",
+        )
+
+    def ignore_case(self) -> bool:
+        if self.sees_word("IGNORE") and self.sees_word("CASE", ahead=1):
+            self.cursor += 2
+            return True
+        return False

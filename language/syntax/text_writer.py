@@ -1,0 +1,123 @@
+"""Writes expressions in the text form."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pubsub_cluster.language.expression import (
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Computed,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Path,
+    Presence,
+    Reference,
+    Term,
+    Within,
+    at_path,
+)
+from pubsub_cluster.language.syntax.text_cursor import RESERVED
+from pubsub_cluster.language.syntax.text_lexer import (
+    BARE_NAME,
+    quoted,
+)
+from pubsub_cluster.language.syntax.wellformed import (
+    WITH_LIST,
+)
+
+
+def format_text(expression: Expression) -> str:
+    """Return the text form; `parse_text` reads an equivalent tree from it."""
+    if isinstance(expression, Atom):
+        return _format_atom(expression, _format_name(expression.attribute))
+    if isinstance(expression, Computed):
+        return _format_computed(expression)
+    if isinstance(expression, Not):
+        child = expression.child
+        if isinstance(child, Atom) and child.operator is Operator.EXISTS:
+            # With EXISTS in front it would read as the operator NOT EXISTS.
+            return f"NOT {_format_name(child.attribute)} EXISTS"
+        if isinstance(child, Is) and child.presence is Presence.NOT_NULL:
+            return f"{format_path(child.path)} IS NULL"
+        return f"NOT {_format_operand(child)}"
+    keyword, alone = ("AND", "TRUE") if isinstance(expression, And) else ("OR", "FALSE")
+    if len(expression.children) == 1:
+        return f"{keyword} ({format_text(expression.children[0])})"
+    return f" {keyword} ".join(_format_operand(child) for child in expression.children) or alone
+
+
+def _format_operand(expression: Expression) -> str:
+    # More parentheses than precedence asks for: they keep `a AND (b AND c)` apart from `a AND b AND c`.
+    needs_parentheses = isinstance(expression, And | Or) and len(expression.children) >= 2
+    text = format_text(expression)
+    return f"({text})" if needs_parentheses else text
+
+
+def format_path(path: Path) -> str:
+    """Return a path such as ``items[0].sku``."""
+    return "".join(f"[{step}]" if isinstance(step, int) else f".{_format_name(step)}" for step in path)[1:]
+
+
+def _format_computed(node: Computed) -> str:
+    if isinstance(node, Is):
+        return f"{format_path(node.path)} {node.presence.upper()}"
+    if isinstance(node, Comparison):
+        return f"{_format_term(node.left)} {node.operator} {_format_term(node.right)}"
+    if isinstance(node, Within):
+        paths = ", ".join(map(format_path, node.point))
+        point = f"POINT({paths})" if len(node.point) == 2 else paths
+        return f"{point} WITHIN {node.meters!r} m OF ({node.latitude!r}, {node.longitude!r})"
+    condition = node.condition
+    if isinstance(condition, Atom) and condition.other is None and at_path(node.path, condition) == node:
+        return _format_atom(condition, format_path(node.path))
+    return f"{'ALL' if node.every else 'ANY'} {format_path(node.path)} ({format_text(condition)})"
+
+
+def _format_term(term: Term, binding: int = 0) -> str:
+    """Write a term, in parentheses if it binds less tightly than `binding`."""
+    if isinstance(term, Reference):
+        return f"NUMBER({format_path(term.path)})" if term.as_number else format_path(term.path)
+    if not isinstance(term, Arithmetic):
+        return repr(term)
+    own = 1 if term.operator in "+-" else 2
+    text = f"{_format_term(term.left, own)} {term.operator} {_format_term(term.right, own + 1)}"
+    return f"({text})" if own < binding else text
+
+
+def _format_atom(atom: Atom, name: str) -> str:
+    operator = atom.operator
+    if operator is Operator.EXISTS or operator is Operator.NOT_EXISTS:
+        return f"{operator.value.upper()} {name}"
+    if operator is Operator.BETWEEN:
+        lo, hi = _format_constant(atom.lo), _format_constant(atom.hi)
+        if not atom.lo_open and not atom.hi_open:
+            return f"{name} BETWEEN {lo} AND {hi}"
+        return f"{name} IN {']' if atom.lo_open else '['}{lo}, {hi}{'[' if atom.hi_open else ']'}"
+    if atom.other is not None:
+        right = _format_name(atom.other)
+    elif operator in WITH_LIST and isinstance(atom.value, tuple):
+        right = f"({', '.join(map(_format_constant, atom.value))})"
+    else:
+        right = _format_constant(atom.value)
+    return f"{name} {operator.value.upper()} {right}{' IGNORE CASE' if atom.ignore_case else ''}"
+
+
+def _format_name(name: str | None) -> str:
+    if name is None:
+        return "ANY ATTRIBUTE"
+    is_bare = BARE_NAME.fullmatch(name) and name.upper() not in RESERVED
+    return name if is_bare else quoted(name, "`")
+
+
+def _format_constant(constant: Any) -> str:
+    if isinstance(constant, str):
+        return quoted(constant)
+    if isinstance(constant, bool):
+        return "TRUE" if constant else "FALSE"
+    return repr(constant)  # round-trips floats, including inf

@@ -1,0 +1,138 @@
+"""The check evaluator and the word search against the naive matcher."""
+
+import math
+from random import Random
+
+import msgspec
+import pytest
+
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.geometry import EARTH_RADIUS_M
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dicts
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
+from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.workers.checks import checker
+from pubsub_cluster.workers.matching.engine import MatchEngine
+from tests.support import computed
+
+
+class Matchers:
+    def __init__(self, texts, clauses_max=64):
+        self.texts, self.naive = list(dict.fromkeys(texts)), NaiveMatcher()
+        writer, limits = CatalogueWriter.in_memory(len(texts)), Limits(clauses_max=clauses_max)
+        for handle, text in enumerate(self.texts, 1):
+            self.naive.subscribe(text, parse_text(text))
+            writer.append_many(
+                [NewRow(handle, text, None, normalise(parse_text(text), EMPTY_SCHEMA, limits))]
+            )
+        reader, self.counts = CatalogueReader.of(writer), writer.counts()
+        self.engine = MatchEngine(reader)
+        self.engine.attach_layout(1, build_layout(reader, self.counts, 0, None, 1))
+        self.checker = self.engine._generations[1].checker
+
+    def compare(self, events, payload=None, generation=1):
+        """Assert that the engine gives the naive matcher's answers; return their number."""
+        header, buffers, _ = payload or payload_from_documents("json", list(map(msgspec.json.encode, events)))
+        batch = self.engine.read(header, buffers, self.counts)
+        offsets, rows, _ = self.engine.match_batch(batch, generation, self.counts)
+        for at, event in enumerate(events):
+            found = {self.texts[row] for row in rows[offsets[at] : offsets[at + 1]]}
+            assert not found ^ set(self.naive.match(event)), event
+        return len(rows)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_random_documents(seed):
+    random = Random(seed)
+    matchers = Matchers([computed.expression(random) for _ in range(200)], 1 if seed == 3 else 64)
+    events = [computed.event(random, is_odd=number % 2) for number in range(50)]
+    assert matchers.compare(events) > 1_000
+    matchers.compare(events, payload_from_dicts(events), generation=0)
+
+
+def test_random_columns():
+    random = Random(0)
+    pools = {
+        "a": [0.5, 1.0],
+        "a.b": [1, 2],
+        "a.c": computed.TEXTS,
+        "b": [0, 2],
+        "c.a.b": [True],
+        "c.b": ["x", "2"],
+    }
+    columns = {name: random.choices([*pool, None], k=30) for name, pool in pools.items()}
+    events = [{name: each[at] for name, each in columns.items() if each[at] is not None} for at in range(30)]
+    payload = payload_from_columns(columns)
+    assert payload.header["format"] == "columns"
+    assert Matchers([computed.expression(random) for _ in range(300)]).compare(events, payload) > 1_000
+
+
+def test_arithmetic_on_every_pair_of_numbers():
+    numbers = computed.NUMBERS + computed.EXTREMES
+    tests = ("> 0", "= a", "< b", "= 1", "<= 9007199254740993")
+    matchers = Matchers([f"a {sign} b {test}" for sign in "+-*/%" for test in tests])
+    assert matchers.compare([{"a": a, "b": b} for a in numbers for b in numbers]) > 1_000
+
+
+def test_casts():
+    matchers = Matchers([f"NUMBER(a) {test}" for test in ("= 2", "> 2", "< 2", "* 2 = 5")])
+    assert matchers.compare([{"a": text} for text in computed.TEXTS + computed.ODD_TEXTS]) == 9
+
+
+def test_words_in_random_texts():
+    random = Random(0)
+
+    def text(size):
+        return "".join(random.choices("aAé\u0301É1 -—+京😀\ufe0f\U000e0100", k=size))
+
+    phrases = [f"'{text(1)}{random.choice('aé京😀')}'{case}" for case in ("", " IGNORE CASE") * 15]
+    forms = ("t CONTAINS WORDS {}", "ALL t (@ CONTAINS WORDS {})")
+    matchers = Matchers([form.format(phrase) for phrase in phrases for form in forms])
+    assert matchers.compare([{"t": text(random.randrange(12))} for _ in range(60)]) > 100
+
+
+def destination(latitude, longitude, meters, bearing):
+    """The point at a distance, by rotating vectors: independent of the haversine formula."""
+    lat, angle = math.radians(latitude), meters / EARTH_RADIUS_M
+    north, y = math.sin(angle) * math.cos(bearing), math.sin(angle) * math.sin(bearing)
+    x = math.cos(angle) * math.cos(lat) - north * math.sin(lat)
+    z = math.cos(angle) * math.sin(lat) + north * math.cos(lat)
+    east = (longitude + math.degrees(math.atan2(y, x)) + 180) % 360 - 180
+    return {"lat": math.degrees(math.atan2(z, math.hypot(x, y))), "lon": east}
+
+
+@pytest.mark.parametrize(
+    "centre", [(52.5, 13.4), (90, 0), (-89.99, 7), (88, -179.9), (0, 180), (-17, 179.99)]
+)
+@pytest.mark.parametrize("meters", [5, 5_000, 120_000, 9_000_000, 19_000_000])
+def test_points_on_either_side_of_a_circle(centre, meters):
+    matchers = Matchers([f"POINT(lat, lon) WITHIN {meters} m OF {centre}"])
+    for factor in (0.999, 0.99999, 1.00001, 1.001):
+        events = [destination(*centre, meters * factor, step * math.pi / 12) for step in range(24)]
+        assert matchers.compare(events) == (24 if factor < 1 else 0)
+
+
+def test_ordinary_checks_stay_in_the_kernel():
+    texts = [
+        "ANY items (sku SUFFIX 'X' IGNORE CASE AND qty * NUMBER(price) > 5 AND tag IN ('a', 'b'))",
+        "ALL items (sku CONTAINS WORDS 'x') AND items[0].qty = 2",
+        "gone IS JSON NULL AND place IS OBJECT AND place WITHIN 1 km OF (2, 1)",
+    ]
+    item = {"sku": "a x", "qty": 2, "price": "2.75", "tag": "b", "k8s.io/name": 1}
+    matchers = Matchers(texts)
+    assert matchers.compare([{"items": [item], "gone": None, "place": {"coordinates": [1, 2]}}]) == 3
+    assert matchers.checker.undecided_count == 0
+
+
+def test_the_step_limit_is_per_check_and_names_the_subscription(monkeypatch):
+    monkeypatch.setattr(checker, "STEPS_MAX", 100)
+    matchers = Matchers(["ALL a (@ > 0)"])
+    assert matchers.compare([{"a": [1, at % 2]} for at in range(100)]) == 50
+    with pytest.raises(LimitError, match="ALL a"):
+        matchers.compare([{"a": [1] * 100}])

@@ -1,0 +1,1 @@
+"""Confirms the candidates of subscriptions that have a check (`language.checks`). Start at `checker`."""

@@ -1,0 +1,224 @@
+"""Translates the shape of a check to a program for `kernels.checks.evaluate`.
+
+Programs are assembled from their end: each method gets the instructions that follow, and returns its first.
+"""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.language.checks.storage import expression_of_shape
+from pubsub_cluster.language.expression import (
+    ARITHMETIC_OPERATORS,
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Path,
+    Presence,
+    Quantified,
+    Reference,
+    Term,
+    Within,
+    full_name,
+)
+from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.workers.checks.outline import OutlineReader
+from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.parsing.entries import (
+    KIND_ARRAY,
+    KIND_BOOLEAN,
+    KIND_NULL,
+    KIND_NUMBER,
+    KIND_OBJECT,
+    KIND_TEXT,
+)
+
+_ORDERS = {
+    Operator.EQ: op.EQUAL,
+    Operator.NE: op.LESS | op.GREATER,
+    Operator.LT: op.LESS,
+    Operator.LE: op.LESS | op.EQUAL,
+    Operator.GT: op.GREATER,
+    Operator.GE: op.GREATER | op.EQUAL,
+}
+_SCALARS = 1 << KIND_BOOLEAN | 1 << KIND_NUMBER | 1 << KIND_TEXT
+_KINDS = {
+    Presence.PRESENT: _SCALARS | 1 << KIND_NULL | 1 << KIND_OBJECT | 1 << KIND_ARRAY,
+    Presence.JSON_NULL: 1 << KIND_NULL,
+    Presence.OBJECT: 1 << KIND_OBJECT,
+    Presence.NOT_NULL: _SCALARS | 1 << KIND_OBJECT,
+}
+
+
+class _Place(NamedTuple):
+    """Where an instruction goes next, and its scope."""
+
+    if_true: int
+    if_false: int
+    depth: int = 0
+    scope: str | None = None
+
+    def negated(self) -> _Place:
+        return self._replace(if_true=self.if_false, if_false=self.if_true)
+
+    def then(self, instruction: int) -> _Place:
+        return self._replace(if_true=instruction)
+
+
+class _TooDeep(Exception):
+    """The program needs more scopes or registers than the kernel has."""
+
+
+class Assembler:
+    """Collects programs in `code`, and tells `reader` which attributes they read."""
+
+    def __init__(self, reader: OutlineReader) -> None:
+        self.code: I4 = np.zeros((64, op.INSTRUCTION_WORDS), np.int32)
+        self.uses_words = False
+        self._reader = reader
+        self._count = 0
+
+    def add(self, shape: Predicate) -> int:
+        """Assemble the program of a shape carrier; return its first instruction, or a verdict."""
+        numbered = expression_of_shape(shape, count().__next__)  # each constant is its own index
+        try:
+            return self._expression(numbered, _Place(op.HOLDS, op.FAILS))
+        except _TooDeep:
+            return op.UNDECIDED
+
+    def _expression(self, node: Expression, place: _Place) -> int:
+        match node:
+            case Not(child):
+                return self._expression(child, place.negated())
+            case And(children):
+                for child in reversed(children):
+                    place = place.then(self._expression(child, place))
+                return place.if_true
+            case Or(children):
+                for child in reversed(children):
+                    place = place._replace(if_false=self._expression(child, place))
+                return place.if_false
+            case Quantified(path, condition, every):
+                name = full_name(path, place.scope)
+                loops, inner = self._positions(path, place.negated() if every else place)
+                loop, inner = self._loop(op.NEXT_ELEMENT, name, inner._replace(scope=name))
+                return self._enter(
+                    [*loops, loop], self._expression(condition, inner.negated() if every else inner)
+                )
+            case Is(path, presence):
+                loops, inner = self._positions(path, place)
+                number = self._reader.want(full_name(path, place.scope), with_structure=True)
+                return self._enter(loops, self._emit(op.TEST_KIND, inner, number, first=_KINDS[presence]))
+            case Comparison(operator, left, right):
+                last = self._emit(op.COMPARE, place, first=_ORDERS[operator])
+                return self._operands(left, right, 0, op.AS_VALUE, place.then(last))
+            case Within():
+                for latitude, longitude in reversed(coordinate_paths(node)):
+                    last = self._emit(op.WITHIN, place, constant=node.latitude)
+                    first = self._operands(
+                        Reference(latitude), Reference(longitude), 0, op.AS_OPERAND, place.then(last)
+                    )
+                    place = place._replace(if_false=first)
+                return place.if_false
+        return self._atom(node, place)
+
+    def _atom(self, atom: Atom, place: _Place) -> int:
+        operator, constant = atom.operator, atom.value
+        if atom.attribute is None or (atom.other is not None and atom.ignore_case):
+            return op.UNDECIDED
+        if atom.other is not None:
+            return self._expression(
+                Comparison(operator, Reference((atom.attribute,)), Reference((atom.other,))), place
+            )
+        name = self._reader.want(full_name((atom.attribute,), place.scope))
+        if operator is Operator.EXISTS:
+            return self._emit(op.TEST_KIND, place, name, first=_SCALARS)
+        if operator in _ORDERS:
+            return self._emit(op.TEST_ORDER, place, name, constant, _ORDERS[operator])
+        if operator is Operator.BETWEEN:
+            above = _ORDERS[Operator.GT if atom.lo_open else Operator.GE]
+            below = _ORDERS[Operator.LT if atom.hi_open else Operator.LE]
+            return self._emit(op.TEST_ORDER, place, name, atom.lo, above, below)
+        if isinstance(constant, tuple):
+            return self._emit(
+                op.TEST_MEMBER, place, name, constant[0], len(constant), operator is Operator.NOT_IN
+            )
+        if operator in (Operator.LIKE, Operator.WORDS):
+            self.uses_words |= operator is Operator.WORDS
+            return self._emit(
+                op.TEST_LIKE, place, name, constant, atom.ignore_case, operator is Operator.WORDS
+            )
+        # Regular expressions and networks need Python, unless there is no string to test.
+        return self._emit(op.TEST_KIND, place.then(op.UNDECIDED), name, first=1 << KIND_TEXT)
+
+    def _operands(self, left: Term, right: Term, register: int, mode: int, place: _Place) -> int:
+        """Load two terms into a register and the next one."""
+        if register + 1 == op.REGISTERS_MAX:
+            raise _TooDeep
+        return self._term(left, register, mode, place.then(self._term(right, register + 1, mode, place)))
+
+    def _term(self, term: Term, register: int, mode: int, place: _Place) -> int:
+        if isinstance(term, Arithmetic):
+            last = self._emit(
+                op.CALCULATE, place, first=register, second=ARITHMETIC_OPERATORS.index(term.operator)
+            )
+            return self._operands(term.left, term.right, register, op.AS_OPERAND, place.then(last))
+        if not isinstance(term, Reference):
+            return self._emit(op.LOAD_CONSTANT, place, constant=term, first=register)
+        loops, inner = self._positions(term.path, place, is_single=True)
+        name = self._reader.want(full_name(term.path, place.scope))
+        mode = op.AS_NUMBER if term.as_number else mode
+        return self._enter(loops, self._emit(op.LOAD, inner, name, first=register, second=mode))
+
+    def _positions(self, path: Path, place: _Place, is_single: bool = False) -> tuple[list[int], _Place]:
+        """Open a loop for each array position of a path; return them and the place of their body."""
+        loops = []
+        for number, step in enumerate(path):
+            if isinstance(step, int):
+                name = full_name(path[:number], place.scope)
+                loop, place = self._loop(op.NEXT_POSITION, name, place, step, is_single)
+                loops.append(loop)
+        return loops, place
+
+    def _loop(self, operation: int, name: str, place: _Place, *arguments: int) -> tuple[int, _Place]:
+        """Open a loop that holds once its body does; return its instruction and the body's place."""
+        if place.depth + 1 == op.DEPTH_MAX:
+            raise _TooDeep
+        advance = self._emit(operation, place, self._reader.want(name, with_structure=True), 0, *arguments)
+        return advance, place._replace(if_false=advance, depth=place.depth + 1)
+
+    def _enter(self, loops: list[int], body: int) -> int:
+        """Close nested loops around their body."""
+        for advance in reversed(loops):
+            self.code[advance, op.IF_TRUE] = body
+            body = self._emit(op.REWIND, _Place(advance, advance, self.code[advance, op.DEPTH]))
+        return body
+
+    def _emit(
+        self, operation: int, place: _Place, name: int = 0, constant: Any = 0, first: int = 0, second: int = 0
+    ) -> int:
+        if self._count == len(self.code):
+            self.code = np.concatenate((self.code, self.code))
+        self.code[self._count] = (
+            operation,
+            place.if_true,
+            place.if_false,
+            place.depth,
+            name,
+            constant,
+            first,
+            second,
+        )
+        self._count += 1
+        return self._count - 1

@@ -1,0 +1,1 @@
+"""The evaluator of checks. `instructions` defines its programs and `evaluate` runs them."""

@@ -1,0 +1,244 @@
+"""Runs the checks of candidate matches on the outline of their events."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pubsub_cluster.language.arrays import I1, I4, I8
+from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.instructions import (
+    CURSOR,
+    FAILS,
+    HOLDS,
+    START,
+    STOP,
+    UNDECIDED,
+    Outline,
+    Scratch,
+)
+from pubsub_cluster.workers.kernels.checks.numbers import as_double, calculate, cast_text, is_within
+from pubsub_cluster.workers.kernels.checks.values import (
+    constant_at,
+    fits_pattern,
+    is_member,
+    order_of,
+    value_at,
+)
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource
+from pubsub_cluster.workers.kernels.parsing.entries import (
+    FALLBACK,
+    KIND_ARRAY,
+    KIND_BOOLEAN,
+    KIND_NULL,
+    KIND_NUMBER,
+    KIND_OBJECT,
+    KIND_TEXT,
+)
+from pubsub_cluster.workers.kernels.prefetch import prefetch
+from pubsub_cluster.workers.kernels.scalars import int64
+from pubsub_cluster.workers.kernels.tables import Index
+
+TOO_EXPENSIVE = -4
+"""The verdict on a check that takes more than its steps. A step reads one entry or one byte of text."""
+_PREFETCH_AHEAD = 8
+
+
+class Candidates(NamedTuple):
+    """The matches that the index found, event by event."""
+
+    offsets: I8
+    program: I4  # the first instruction, or a verdict
+    first_constant: I8
+    verdict: I1  # the result
+
+
+@leaf
+def _after(outline: Outline, entry: int) -> int:
+    """Return the entry that follows a value or a whole container."""
+    return outline.values.stop[entry] if outline.values.kind[entry] >= KIND_OBJECT else entry + 1
+
+
+@leaf
+def _find(outline: Outline, name: int, entry: int, stop: int) -> int:
+    while entry < stop and outline.name[Index(entry)] != name:
+        entry += 1
+    return entry
+
+
+@leaf
+def _test(
+    step: I4, entry: int, constant: int, outline: Outline, constants: ConstantSource, scratch: Scratch
+) -> int:
+    """Return the verdict of a test on one entry."""
+    operation, first, second = step[op.OPERATION], int64(step[op.FIRST]), int64(step[op.SECOND])
+    value, data, heap = value_at(outline.values, entry), outline.data, constants.heap
+    if operation == op.TEST_KIND:
+        return HOLDS if first >> value[0] & 1 else FAILS
+    bound = constant_at(constants, constant)
+    if value[0] != bound[0] and (operation != op.TEST_MEMBER or second):
+        return FAILS
+    if operation == op.TEST_LIKE:
+        return fits_pattern(value, data, bound, heap, (first, second), scratch)
+    if operation == op.TEST_MEMBER:
+        return (
+            HOLDS if is_member(value, data, constants, constant, constant + first) != bool(second) else FAILS
+        )
+    if not order_of(value, data, bound, heap) & first:
+        return FAILS
+    return (
+        HOLDS
+        if not second or order_of(value, data, constant_at(constants, constant + 1), heap) & second
+        else FAILS
+    )
+
+
+@leaf
+def _load(step: I4, start: int, stop: int, outline: Outline, scratch: Scratch) -> int:
+    found, to, mode, registers = -1, int64(step[op.FIRST]), step[op.SECOND], scratch.registers
+    for entry in range(start, stop):
+        if outline.name[Index(entry)] == step[op.NAME] and outline.values.kind[Index(entry)] <= KIND_TEXT:
+            if found >= 0:
+                return FAILS if mode == op.AS_OPERAND else UNDECIDED
+            found = entry
+    if found < 0:
+        return FAILS
+    kind, registers.whole[to], registers.part[to], registers.stop[to] = value_at(outline.values, found)
+    registers.kind[to] = kind
+    if kind == KIND_TEXT and mode == op.AS_NUMBER:
+        return cast_text(registers, to, outline.data, scratch.text)
+    return HOLDS if kind == KIND_NUMBER or mode == op.AS_VALUE else FAILS
+
+
+@leaf
+def _advance(step: I4, outline: Outline, scopes: I8) -> int:
+    """Make the next element, or a position of the next array, the scope of the next depth."""
+    depth, name = step[op.DEPTH], int64(step[op.NAME])
+    entry, stop = scopes[depth, CURSOR], scopes[depth, STOP]
+    while True:
+        picked = _find(outline, name, entry, stop)
+        if picked == stop:
+            return FAILS
+        kind, entry = outline.values.kind[picked], _after(outline, picked)
+        if step[op.OPERATION] == op.NEXT_POSITION:
+            if step[op.SECOND] and _find(outline, name, entry, stop) < stop:
+                return UNDECIDED
+            picked += int(kind == KIND_ARRAY)
+            skipped = 0
+            while skipped < step[op.FIRST] and picked < entry:
+                picked, skipped = _after(outline, picked), skipped + 1
+            if picked < entry:
+                break
+        elif kind == KIND_ARRAY:
+            entry = picked + 1
+        elif kind != KIND_NULL:
+            break
+    scopes[depth, CURSOR] = entry
+    scopes[depth + 1, START], scopes[depth + 1, STOP] = picked, _after(outline, picked)
+    return HOLDS
+
+
+@leaf
+def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource, scratch: Scratch) -> int:
+    operation, first, registers = step[op.OPERATION], int64(step[op.FIRST]), scratch.registers
+    whole, part = constants.constant_whole, constants.constant_part
+    if operation == op.LOAD_CONSTANT:
+        registers.kind[first], registers.whole[first], registers.part[first] = (
+            KIND_NUMBER,
+            whole[at],
+            part[at],
+        )
+        return HOLDS
+    if operation == op.CALCULATE:
+        return calculate(int64(step[op.SECOND]), registers, first)
+    left, right = value_at(registers, int64(0)), value_at(registers, int64(1))
+    if operation == op.COMPARE:
+        if left[0] == KIND_BOOLEAN and first != op.EQUAL and first != op.LESS | op.GREATER:
+            return FAILS
+        return HOLDS if order_of(left, outline.data, right, outline.data) & first else FAILS
+    circle = (
+        as_double(whole[at], part[at]),
+        as_double(whole[at + 1], part[at + 1]),
+        as_double(whole[at + 2], part[at + 2]),
+    )
+    latitude, longitude = as_double(left[1], left[2]), as_double(right[1], right[2])
+    return HOLDS if is_within(latitude, longitude, circle, scratch.latitude) else FAILS
+
+
+@leaf
+def _run(
+    code: I4,
+    at: int,
+    first_constant: int,
+    steps_max: int,
+    outline: Outline,
+    constants: ConstantSource,
+    scratch: Scratch,
+) -> tuple[int, int]:
+    """Return the verdict of the program at `at` on the scope of depth 0, and the steps that it took."""
+    scopes, steps = scratch.scopes, 0
+    while at >= 0:
+        step = code[Index(at)]
+        operation, depth, constant = (
+            step[op.OPERATION],
+            Index(step[op.DEPTH]),
+            first_constant + step[op.CONSTANT],
+        )
+        start, stop, verdict = scopes[depth, START], scopes[depth, STOP], FAILS
+        steps += 1 if operation > op.REWIND else 1 + stop - start
+        if operation <= op.TEST_LIKE:
+            for entry in range(start, stop):
+                if outline.name[Index(entry)] == step[op.NAME]:
+                    if operation == op.TEST_LIKE and outline.values.kind[entry] == KIND_TEXT:
+                        steps += outline.values.stop[entry] - outline.values.whole[entry]
+                        steps += int64(constants.constant_size[constant])
+                    verdict = _test(step, entry, constant, outline, constants, scratch)
+                    if verdict != FAILS or steps > steps_max:
+                        break
+        elif operation == op.LOAD:
+            verdict = _load(step, start, stop, outline, scratch)
+        elif operation < op.REWIND:
+            verdict = _on_registers(step, constant, outline, constants, scratch)
+        elif operation == op.REWIND:
+            scopes[depth, CURSOR], verdict = start, HOLDS
+        else:
+            verdict = _advance(step, outline, scopes)
+        if steps > steps_max:
+            return TOO_EXPENSIVE, steps
+        at = UNDECIDED if verdict == UNDECIDED else int64(step[op.IF_TRUE + int(verdict == FAILS)])
+    return at, steps
+
+
+@kernel
+def run_checks(
+    candidates: Candidates,
+    first: int,
+    steps_max: int,
+    code: I4,
+    outline: Outline,
+    constants: ConstantSource,
+    scratch: Scratch,
+) -> int:
+    """Write the verdicts from candidate `first` on; return where to resume once `steps_max` are spent."""
+    offsets, program, first_constant, verdict = candidates
+    spent = 0
+    for event in range(len(offsets) - 1):
+        scratch.scopes[0, START], scratch.scopes[0, STOP] = (
+            outline.event_first[event],
+            outline.event_stop[event],
+        )
+        for at in range(max(first, offsets[event]), offsets[event + 1]):
+            if at + _PREFETCH_AHEAD < len(program):
+                for ahead in (0, 2):
+                    prefetch(constants.constant_whole, first_constant[at + _PREFETCH_AHEAD] + ahead)
+                    prefetch(constants.constant_part, first_constant[at + _PREFETCH_AHEAD] + ahead)
+            if program[at] >= 0 and outline.event_first[event] == FALLBACK:
+                verdict[at] = UNDECIDED
+                continue
+            verdict[at], steps = _run(
+                code, int64(program[at]), first_constant[at], steps_max, outline, constants, scratch
+            )
+            spent += steps
+            if spent > steps_max:
+                return at + 1
+    return len(program)

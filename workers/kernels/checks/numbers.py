@@ -1,0 +1,105 @@
+"""Arithmetic, casts and distances on registers, as `language.reference.computed` defines them."""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import F8, U1
+from pubsub_cluster.language.geometry import EARTH_RADIUS_M, TOLERANCE_M
+from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.checks.instructions import (
+    ADD,
+    DIVIDE,
+    FAILS,
+    HOLDS,
+    MULTIPLY,
+    REMAINDER,
+    SUBTRACT,
+    UNDECIDED,
+    Values,
+)
+from pubsub_cluster.workers.kernels.parsing import json, tokens
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER, key_of_double
+from pubsub_cluster.workers.kernels.scalars import float64, int64
+
+_SAFE_INTEGER = 9e18  # below it, a rounded result proves that the exact one fits 64 bits
+_RADIANS = math.pi / 180
+_SMALL_ANGLE = 0.02  # 127 km; up to it, the planar formula errs by less than half of `_DOUBT`
+_DOUBT = 0.001
+_NINE = ord("9")
+
+
+@leaf
+def as_double(whole: int, part: float) -> float:
+    """Return the double nearest to the number of a key."""
+    return float(part if abs(part) >= 1 else float64(whole) + part)
+
+
+@leaf
+def calculate(operator: int, registers: Values, at: int) -> int:
+    """Replace a register by its combination with the next one; return a verdict."""
+    whole, part = registers.whole, registers.part
+    left, right = as_double(whole[at], part[at]), as_double(whole[at + 1], part[at + 1])
+    if math.isinf(left) or math.isinf(right) or (operator >= DIVIDE and right == 0):
+        return FAILS
+    if operator == ADD:
+        result = left + right
+    elif operator == SUBTRACT:
+        result = left - right
+    elif operator == MULTIPLY:
+        result = left * right
+    else:
+        result = left / right if operator == DIVIDE else np.fmod(left, right)
+    if operator == DIVIDE or part[at] != 0 or part[at + 1] != 0:
+        whole[at], part[at] = key_of_double(result)
+        return FAILS if math.isinf(result) else HOLDS
+    if max(abs(left), abs(right), abs(result)) > _SAFE_INTEGER:
+        return UNDECIDED
+    if operator == REMAINDER:
+        whole[at] = abs(whole[at]) % abs(whole[at + 1]) * (-1 if left < 0 else 1)
+    elif operator == MULTIPLY:
+        whole[at] *= whole[at + 1]
+    else:
+        whole[at] += whole[at + 1] if operator == ADD else -whole[at + 1]
+    return HOLDS
+
+
+@routine
+def cast_text(registers: Values, at: int, data: U1, buffer: U1) -> int:
+    """Replace the text in a register by its number; undecided unless it is written as in JSON."""
+    start = registers.whole[at]
+    size = registers.stop[at] - start
+    if size == 0 or data[start] > _NINE:
+        return FAILS
+    if size + 2 > len(buffer):
+        return UNDECIDED
+    for step in range(size):
+        buffer[step] = data[start + step]
+    buffer[size] = 0
+    token, end, whole, part = json.read_number(buffer, int64(0), True)
+    if end != size or not token & (tokens.INTEGER | tokens.DOUBLE):
+        return UNDECIDED
+    if token == tokens.DOUBLE:
+        whole, part = key_of_double(part)
+    registers.kind[at], registers.whole[at], registers.part[at] = KIND_NUMBER, whole, part
+    return HOLDS
+
+
+@leaf
+def is_within(latitude: float, longitude: float, circle: tuple[float, float, float], last: F8) -> bool:
+    """As `language.geometry.is_within`, without trigonometry unless the point is far away or on the edge."""
+    if abs(latitude) > 90 or abs(longitude) > 180:
+        return False
+    if last[0] != latitude:
+        last[0], last[1], last[2] = latitude, math.cos(latitude * _RADIANS), math.sin(latitude * _RADIANS)
+    north, east = (latitude - circle[0]) * _RADIANS, (longitude - circle[1]) * _RADIANS
+    angle = (circle[2] + TOLERANCE_M) / EARTH_RADIUS_M
+    if max(abs(north), abs(east), angle) < _SMALL_ANGLE:
+        excess = north * north + last[1] * (last[1] + last[2] * north) * east * east - angle * angle
+        if abs(excess) > _DOUBT * angle * angle:
+            return bool(excess < 0)
+    north, east, reach = math.sin(north / 2), math.sin(east / 2), math.sin(angle / 2)
+    narrowing = last[1] * math.cos(circle[0] * _RADIANS)
+    return angle >= math.pi or north * north + narrowing * east * east <= reach * reach

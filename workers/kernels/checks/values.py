@@ -1,0 +1,109 @@
+"""Tests of one value against constants or another value."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.language.predicate import ValueKind
+from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.checks.instructions import (
+    EQUAL,
+    FAILS,
+    GREATER,
+    HOLDS,
+    LESS,
+    UNDECIDED,
+    Scratch,
+    Values,
+)
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+from pubsub_cluster.workers.kernels.scalars import int64
+from pubsub_cluster.workers.kernels.strings import like
+from pubsub_cluster.workers.kernels.strings.words import space_words
+
+Value: TypeAlias = tuple[int, int, float, int]
+"""An entry's kind, whole, part and stop."""
+
+_TO_ENTRY_KIND = KIND_BOOLEAN - int(ValueKind.BOOLEAN)
+_STAR, _QUESTION_MARK, _BACKSLASH = b"*?\\"
+
+
+@leaf
+def value_at(values: Values, at: int) -> Value:
+    """Return an entry or a register."""
+    return int64(values.kind[at]), values.whole[at], values.part[at], values.stop[at]
+
+
+@leaf
+def constant_at(constants: ConstantSource, at: int) -> Value:
+    """Return a constant of the catalogue; a text lies in its heap."""
+    kind, whole = int64(constants.constant_kind[at]) + _TO_ENTRY_KIND, constants.constant_whole[at]
+    if kind == KIND_TEXT:
+        return kind, whole, 0.0, whole + constants.constant_size[at]
+    return kind, whole, constants.constant_part[at], whole
+
+
+@leaf
+def order_of(left: Value, left_data: U1, right: Value, right_data: U1) -> int:
+    """Return `LESS`, `EQUAL` or `GREATER`; 0 for values of different kinds."""
+    kind, one, part, stop = left
+    other_kind, other, other_part, other_stop = right
+    if kind != other_kind:
+        return 0
+    if kind == KIND_TEXT:
+        for step in range(min(stop - one, other_stop - other)):
+            if left_data[one + step] != right_data[other + step]:
+                return LESS if left_data[one + step] < right_data[other + step] else GREATER
+        one, other = stop - one, other_stop - other
+    elif kind == KIND_NUMBER and one == other and part != other_part:
+        return LESS if part < other_part else GREATER
+    return EQUAL if one == other else LESS if one < other else GREATER
+
+
+@leaf
+def is_member(value: Value, data: U1, constants: ConstantSource, first: int, stop: int) -> bool:
+    """Search constants that are sorted by kind and value."""
+    while first < stop:
+        middle = (first + stop) >> 1
+        member = constant_at(constants, middle)
+        order = order_of(value, data, member, constants.heap)
+        if order == EQUAL:
+            return True
+        if order == LESS or value[0] < member[0]:
+            stop = middle
+        else:
+            first = middle + 1
+    return False
+
+
+@routine
+def fits_pattern(
+    text: Value, data: U1, pattern: Value, heap: U1, options: tuple[int, int], scratch: Scratch
+) -> int:
+    """Return the verdict of a folded LIKE pattern; `options` are those of `TEST_LIKE`."""
+    (_, start, _, stop), (_, at, _, end), encoded = text, pattern, scratch.pattern
+    if end - at + 2 > len(encoded) or (options[1] and 2 * (stop - start + 1) > len(scratch.text)):
+        return UNDECIDED
+    encoded[0] = options[0]
+    to, last_star = 1, 0
+    while at < end:
+        byte = int64(heap[at])
+        if byte == _BACKSLASH and at + 1 < end:
+            at += 1
+            byte = int64(heap[at])
+        elif byte == _STAR:
+            byte, last_star = like.STAR, to
+        elif byte == _QUESTION_MARK:
+            byte = like.ONE_CHARACTER
+        encoded[to] = byte
+        at, to = at + 1, to + 1
+    encoded[to] = like.END
+    if last_star:
+        encoded[last_star] = like.LAST_STAR
+    if options[1]:
+        stop = space_words(data, start, stop, scratch.word_classes, scratch.text, int64(0))
+        data, start = scratch.text, int64(0)
+    answer = like.confirm_like((data, start, stop), encoded, int64(0), scratch.folding)
+    return HOLDS if answer == like.HOLDS else FAILS if answer == like.FAILS else UNDECIDED

@@ -1,0 +1,36 @@
+"""Confirms a new subscription's check on retained events, with the workers' evaluator."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
+from pubsub_cluster.workers.checks.checker import Checker
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.events.scanner import Scanner
+
+
+class RetainedCheck:
+    """The check of one normal form, in a catalogue of its own."""
+
+    def __init__(self, form: NormalForm, schema: Schema, limits: Limits) -> None:
+        writer = CatalogueWriter.in_memory(1)
+        writer.append_many([NewRow(1, "the new subscription", None, form)])
+        self._checker = Checker(CatalogueReader.of(writer))
+        self._checker.rows.follow(writer.counts())
+        self._scanner = Scanner(NameTable(schema, limits), wants_all=False)
+
+    def confirm(self, header: Mapping[str, Any], buffers: Sequence[bytes], event_idx: I4) -> I8:
+        """Return the indices of those of a batch's ascending events that pass."""
+        names = self._scanner.names
+        batch = EventBatch(header, buffers, names, names.schema, names.limits, scanner=self._scanner)
+        offsets = event_idx.searchsorted(np.arange(batch.event_count + 1))
+        return self._checker.confirm(batch, offsets, np.zeros(len(event_idx), np.int32))
