@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.syntax.python_form import any_attribute, attr, to_expression
+from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or, predicates_of
+from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point, to_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "language.md"
-NAMES = {"attr": attr, "any_attribute": any_attribute, "And": And, "Or": Or, "math": math}
+NAMES = {"point": point, "attr": attr, "any_attribute": any_attribute, "And": And, "Or": Or, "math": math}
 
 
 def cells_of(line: str) -> list[str]:
@@ -29,10 +29,7 @@ def rows() -> list[list[str]]:
 
 
 def atoms(expression: Expression) -> list[Atom]:
-    if isinstance(expression, Atom):
-        return [expression]
-    children = expression.children if isinstance(expression, And | Or) else (expression.child,)
-    return [atom for child in children for atom in atoms(child)]
+    return [each for each, _ in predicates_of(expression) if isinstance(each, Atom)]
 
 
 @pytest.mark.parametrize("row", rows(), ids=lambda row: row[0])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from itertools import takewhile
 from pathlib import Path
 
 from pubsub_cluster import Engine
@@ -18,7 +19,7 @@ def test_the_truth_table_is_true() -> None:
     start = next(i for i, line in enumerate(lines) if line.startswith("| expression |"))
     header = [cell.strip() for cell in lines[start].strip("|").split("|")]
     columns = [[None, []] if "missing" in name else [json.loads(name.split("=")[1])] for name in header[1:]]
-    rows = [line for line in lines[start + 2 :] if line.startswith("| `")]
+    rows = list(takewhile(lambda line: line.startswith("| `"), lines[start + 2 :]))
     assert len(rows) >= 7
     for line in rows:
         cells = [cell.strip() for cell in line.strip("|").split("|")]
