@@ -18,6 +18,7 @@ from typing import Any, overload
 
 from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.changes import Validity
+from pubsub_cluster.client.credentials import NO_LOGIN, Credentials, Login, login_for
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -32,8 +33,8 @@ from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 class AsyncSession(Session):
     """A session that yields to the event loop instead of blocking."""
 
-    def __init__(self, endpoint: str, timeout_s: float, way: str = "auto") -> None:
-        super().__init__(endpoint, timeout_s, way)
+    def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
+        super().__init__(endpoint, timeout_s, way, login)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiters: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -170,7 +171,7 @@ class AsyncClient(Calls):
 
     Parameters
     ----------
-    data_dir, endpoint, timeout_s, publisher, notified_by
+    data_dir, endpoint, timeout_s, publisher, notified_by, credentials, token, tenant, wait_for_quota
         As for `Client`.
 
     Examples
@@ -196,8 +197,16 @@ class AsyncClient(Calls):
         timeout_s: float = 10.0,
         publisher: str | None = None,
         notified_by: str = "auto",
+        *,
+        credentials: Credentials | None = None,
+        token: str | None = None,
+        tenant: str | None = None,
+        wait_for_quota: bool = False,
     ) -> None:
-        super().__init__(AsyncSession(endpoint_of(data_dir, endpoint), timeout_s, notified_by), publisher)
+        endpoint = endpoint_of(data_dir, endpoint)
+        login = login_for(endpoint, credentials, token, tenant)
+        super().__init__(AsyncSession(endpoint, timeout_s, notified_by, login), publisher)
+        self._session.connection.waits_for_quota = wait_for_quota
 
     async def __aenter__(self) -> AsyncClient:
         """Return the client itself."""

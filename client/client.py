@@ -16,6 +16,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.blocking import each, run
 from pubsub_cluster.client.changes import Validity
+from pubsub_cluster.client.credentials import Credentials, login_for
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -67,7 +68,15 @@ class Client:
         Publisher name for batches. Defaults to one unique to this client.
     notified_by : {"auto", "pubsub", "unicast"}
         How notifications arrive: by the cheapest transport (shared memory on the same host), by PUB/SUB
-        multicast, or by unicast only.
+        multicast, or by unicast only. Accounts always get unicast.
+    credentials : path or mapping, optional
+        An account, as printed by ``pubsub-cluster account add --json`` or returned by `account_add`.
+    token : str, optional
+        An account's token. On the local socket it limits the client to that account's rights.
+    tenant : str, optional
+        The tenant in which the cluster's owner acts, on the local socket.
+    wait_for_quota : bool
+        Resend a batch that exceeds a quota, within `timeout_s`, instead of raising `QuotaError` at once.
 
     Notes
     -----
@@ -81,8 +90,16 @@ class Client:
         timeout_s: float = 10.0,
         publisher: str | None = None,
         notified_by: str = "auto",
+        *,
+        credentials: Credentials | None = None,
+        token: str | None = None,
+        tenant: str | None = None,
+        wait_for_quota: bool = False,
     ) -> None:
-        self._session = Session(endpoint_of(data_dir, endpoint), timeout_s, notified_by)
+        endpoint = endpoint_of(data_dir, endpoint)
+        login = login_for(endpoint, credentials, token, tenant)
+        self._session = Session(endpoint, timeout_s, notified_by, login)
+        self._session.connection.waits_for_quota = wait_for_quota
         self._calls = Calls(self._session, publisher)
         self.publisher = self._calls.publisher
 
@@ -135,6 +152,14 @@ class Client:
     schema_add_type = _blocking(Calls.schema_add_type)
     resize = _blocking(Calls.resize)
     stop_cluster = _blocking(Calls.stop_cluster)
+
+    whoami = _blocking(Calls.whoami)
+    account_add = _blocking(Calls.account_add)
+    account_list = _blocking(Calls.account_list)
+    account_rotate = _blocking(Calls.account_rotate)
+    account_revoke = _blocking(Calls.account_revoke)
+    temporary_token = _blocking(Calls.temporary_token)
+    quota = _blocking(Calls.quota)
 
     def publish_soon(
         self,

@@ -17,6 +17,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mappi
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
+from pubsub_cluster.client.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
 from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
 from pubsub_cluster.client.transport.connection import (
@@ -56,9 +57,10 @@ class Session:
         Timeout for each request, including retries.
     way : str
         One of `DELIVERY_MODES`.
+    login : Login
     """
 
-    def __init__(self, endpoint: str, timeout_s: float, way: str = "auto") -> None:
+    def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         if way not in DELIVERY_MODES:
             raise CallerError("unknown value for `notified_by`", seen=way, limit=list(DELIVERY_MODES))
         self._way = way
@@ -66,7 +68,7 @@ class Session:
         self.timeout_s = timeout_s
         self.client_id = os.urandom(8).hex()
         self.connection = Connection(self.client_id, endpoint, SILENCE_S)
-        self._transport = Transport(endpoint)
+        self._transport = Transport(endpoint, login)
         self._listeners: dict[ListenKey, BaseListener] = {}
         self._listener_table = ListenerTable()
         self._with_gaps: set[BaseListener] = set()
@@ -105,7 +107,7 @@ class Session:
             if self.connection.hello_error is not None:
                 raise self.connection.hello_error
         if self.connection.hello is None:
-            raise self.connection.no_reply("no cluster answered at the endpoint")
+            raise self._transport.refusal() or self.connection.no_reply("no cluster answered at the endpoint")
         if self.connection.hello is not self._checked_hello:
             check_version(self.connection.hello)
             self._checked_hello = self.connection.hello
@@ -316,6 +318,8 @@ class Session:
         if instructions is NOTHING:
             return
         if instructions.reconnect:
+            if (refusal := self._transport.refusal()) is not None:
+                self.connection.refused(refusal, time.monotonic())
             self._reopen()
         for frames in instructions.send:
             self._transport.send(frames)

@@ -91,6 +91,7 @@ class Resources:
         self.config = config
         self._undo = contextlib.ExitStack()
         self._next_segment = 1
+        self.is_tcp_open = False  # TCP clients need no key; only then may they read multicast
         try:
             self._take(config)
         except SegmentError as error:
@@ -224,7 +225,11 @@ class Resources:
             The port after the `listen` port is in use.
         """
         ring = BroadcastRing.create(self.owner, self.config.broadcast_ring_bytes)
-        remote = [] if self.config.listen is None else [records_endpoint(self.config.listen)]
+        remote = (
+            []
+            if self.config.listen is None or not self.is_tcp_open
+            else [records_endpoint(self.config.listen)]
+        )
         return Broadcast([self._records_endpoint, *remote], ring, life)
 
     def take_catalogue(self, catalogue: CatalogueWriter) -> None:
@@ -275,6 +280,7 @@ class Resources:
             "life": self.life,
             "cluster_id": self.cluster_id,
             "endpoint": self.client_endpoint,
+            "listen": self.config.listen,
             "counters_segment": self.counters.name,
         }
         path = self.data_dir / FACTS_FILE

@@ -17,6 +17,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.access.control import AccessControl
+from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
@@ -26,6 +30,7 @@ from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import BatchService
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.listen import ListenHandler
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
@@ -57,8 +62,16 @@ from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S, TunerState
-from pubsub_cluster.language.errors import BusyError, PubSubError, error_from_dict
+from pubsub_cluster.language.errors import (
+    AuthenticationError,
+    BusyError,
+    ForbiddenError,
+    PubSubError,
+    error_from_dict,
+)
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.shm.segments.owner import unlink_segment
 from pubsub_cluster.system.cpus import pinnable_cpus
@@ -123,6 +136,7 @@ class Coordinator:
 
     def _open(self) -> None:
         resources = self.resources
+        self.access = AccessControl(Accounts(resources.data_dir))
         self.store = open_store(self.config, resources.data_dir)
         given_schema = self.config.schema
         self.config = config = with_stored_schema(resources.config, self.store)
@@ -135,7 +149,7 @@ class Coordinator:
         self.self_check = SelfCheck(config.self_check_rows)
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
-        self.frontend = Frontend(resources.client_endpoints, config.limits)
+        self.frontend = Frontend([resources.client_endpoint], config.limits, self.access.is_valid)
         self.backend = Backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
         self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
         self.delivery = Dispatcher(self.frontend.offer, self.multicast)
@@ -185,7 +199,26 @@ class Coordinator:
 
     def _open_handlers(self) -> None:
         resources, config = self.resources, self.config
-        self.publishing = PublishHandler(
+        self.durable = self.delivery.durable = DurableService(
+            OutboxStore(resources.data_dir, config.durability, self.store.was_interrupted),
+            OutboxQuotas.of(config),
+            self.delivery.keep,
+            self.delivery.pushed,
+            self.frontend.offer,
+            self.frontend.send,
+            lambda record, error: self.publishing.kept(record, error),
+        )
+        self._accounts = AccountHandler(
+            resources=self.resources,
+            access=self.access,
+            frontend=self.frontend,
+            backend=self.backend,
+            multicast=self.multicast,
+            subscription_quotas=SubscriptionQuotas(self.access.accounts, self.registry, self.store),
+            publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.receivers),
+        )
+        self._accounts.listen()
+        self.publishing: PublishHandler = PublishHandler(
             resources=self.resources,
             frontend=self.frontend,
             reply_cache=self.reply_cache,
@@ -197,16 +230,8 @@ class Coordinator:
             delivery=self.delivery,
             multicast=self.multicast,
             carry_out=self.carry_out,
+            quotas=self._accounts.publish_quotas,
             release_chunk=self.building.sample_or_release,
-        )
-        self.durable = self.delivery.durable = DurableService(
-            OutboxStore(resources.data_dir, config.durability, self.store.was_interrupted),
-            OutboxQuotas.of(config),
-            self.delivery.keep,
-            self.delivery.pushed,
-            self.frontend.offer,
-            self.frontend.send,
-            self.publishing.kept,
         )
         self.change_handler = ChangeHandler(
             resources=self.resources,
@@ -216,6 +241,8 @@ class Coordinator:
             registry=self.registry,
             store=self.store,
             retained=self.retained,
+            quotas=self._accounts.subscription_quotas,
+            audit=self.access.audit,
             is_publishing=self.publishing.is_in_use,
         )
         self.changes = self.change_handler.queue
@@ -278,16 +305,20 @@ class Coordinator:
         settings = " ".join(f"{name}={value}" for name, value in fields.items())
         log.info("starting: %s", settings, extra=event("starting", **fields))
         log.info("listening on %s", ", ".join(endpoints), extra=event("listening", endpoints=endpoints))
+        if self.resources.is_tcp_open:
+            log.warning("%s. %s", OPEN_TCP_WARNING, OPEN_TCP_REMEDY, extra=event("open_tcp"))
 
     def _serve_once(self) -> None:
         now_s = time.monotonic()
         ready = self.backend.poll(
-            [self.frontend.socket, self.store.wake_fd, self.durable.wake_fd, *self.multicast.sockets],
+            [*self.frontend.sockets, self.store.wake_fd, self.durable.wake_fd, *self.multicast.sockets],
             self._wait_ms(now_s),
             now_s,
         )
         now_s = time.monotonic()
-        if len(ready) > (from_clients := self.frontend.socket in ready):
+        # The local socket comes last, because its requests can close the TCP socket.
+        from_clients = [socket for socket in reversed(self.frontend.sockets) if socket in ready]
+        if len(ready) > len(from_clients):
             self._read_children(ready, now_s)
         if self.store.wake_fd in ready:
             self.changes.hear()
@@ -298,8 +329,8 @@ class Coordinator:
             self.durable.poll()
         if any(socket in ready for socket in self.multicast.sockets):
             self.multicast.hear()
-        if from_clients:
-            for identity, message in self.frontend.receive():
+        for socket in from_clients:
+            for identity, message in self.frontend.receive(socket):
                 self._on_client(identity, message, now_s)
         self.publishing.place_waiting(now_s)
         if changes_due and not is_changed:  # at most one slice per iteration, to bound latency
@@ -346,11 +377,13 @@ class Coordinator:
         self.building.form_groups(now_s)
         self.maintenance.tick(now_s)
         self.refusals.tick(now_s)
+        self.access.audit.tick(now_s)
 
     def _close(self) -> None:
         # The steps run in reverse order, even if some fail.
         with contextlib.ExitStack() as steps:
             steps.callback(self.refusals.flush)
+            steps.callback(self.access.audit.tick, math.inf)
             steps.callback(self.resources.close)
             steps.callback(self.frontend.close)
             steps.callback(self.multicast.close)
@@ -377,6 +410,8 @@ class Coordinator:
             self.refusals.add("requests", error.code, error.condition)
             if error.code == "bad_message":
                 self.resources.count.add("messages_refused", 1)
+            if isinstance(error, AuthenticationError | ForbiddenError):
+                self.access.denied(identity, message.op, error)
             frames = Reply({}, error=error).frames(message.request)
         except Exception as error:  # includes replies that cannot be encoded
             log.exception("request %s failed", message.op)
@@ -385,31 +420,38 @@ class Coordinator:
             self.frontend.send(identity, frames)
 
     def _handle(self, identity: bytes, message: Message | PublishRequest, now_s: float) -> Reply | None:
+        who = self.access.check(identity, message)
+        if who.scope.tenant != DEFAULT_TENANT:
+            needs_layout_engine(self.config, "has only the default tenant")
         if self._stopping and message.op in WORK:
             raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
-            return self.publishing.submit(identity, message, now_s)
+            return self.publishing.submit(identity, message, now_s, who.scope.tenant)
         log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):
             case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE as op:
-                return self.change_handler.submit(identity, message, op)
+                return self.change_handler.submit(identity, message, op, who)
             case Op.LISTEN | Op.UNLISTEN | Op.ACKNOWLEDGE | Op.FORGET as op:
-                return self._listen_handler.answer(identity, message, op)
+                return self._listen_handler.answer(identity, message, op, who)
             case Op.DESCRIBE:
                 with_text = header.get("expressions") is True
-                return Reply({"results": describe(self.registry, self.store, header["ids"], with_text)})
+                return Reply({"results": describe(self.registry, self.store, header["ids"], with_text, who)})
             case Op.LIST:
-                return Reply(list_page(self.registry, self.store, header.get("after")))
+                return Reply(list_page(self.registry, self.store, header.get("after"), who.scope))
             case Op.HELLO:
                 self.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(self.resources, self.registry.schema))
             case Op.SAMPLE:
                 return Reply({"schema": self.registry.schema.to_json()}, [self.publishing.recent.encoded()])
             case Op.STATUS:
-                return Reply(self.status())
+                return Reply(self._status_for(who))
+            case Op.WHOAMI:
+                return Reply({"result": who.to_json()})
+            case Op.ACCOUNT:
+                return Reply({"result": self._accounts.answer(header)})
             case Op.STATS:
-                items = stats(self.registry, self.matched, self.delivery.counters, header)
+                items = stats(self.registry, self.matched, self.delivery.counters, header, who.scope)
                 return Reply({"since": self.started_us, "items": items})
             case Op.TUNE:
                 return Reply(self._tune_handler.answer(header, message.request))
@@ -430,6 +472,20 @@ class Coordinator:
                 self.stop()
         return Reply({})  # also the reply to a ping
 
+    def _status_for(self, who: Principal) -> dict[str, Any]:
+        """Return the status without other tenants' names and events; a named tenant gets only its own."""
+        if who == LOCAL_OWNER:
+            return self.status()
+        tenant = who.scope.tenant
+        if tenant == DEFAULT_TENANT:
+            status = self.status()
+            if not self.registry.is_all_in(who.scope) or who.account is not None:
+                status["self_check"]["wrong"] = []
+        else:
+            status = self._accounts.tenant_status(tenant)
+            status["subscriptions"] = status["usage"]["subscriptions"]
+        return {**status, "durable_receivers": self.durable.status(tenant)}
+
     def status(self) -> dict[str, Any]:
         """Collect every component's status."""
         epochs = self.building.epochs
@@ -440,7 +496,8 @@ class Coordinator:
             "batches_open": len(self.batches.open),
             "listeners": self.delivery.listeners.count,
             "multicast": {**self.multicast.status(), "forming": self.groups.status()},
-            "unmatched_listeners": self.delivery.unmatched.count,
+            "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
+            "access": self.access.status(self.config.listen),
             "durable_receivers": self.durable.status(),
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),

@@ -123,6 +123,24 @@ class LimitError(CallerError):
     code = "limit"
 
 
+class QuotaError(LimitError):
+    """A tenant's quota is reached; `fields` has ``limit_name``, and ``retry_after_s`` if waiting can help."""
+
+    code = "quota"
+
+
+class AuthenticationError(CallerError):
+    """The credentials are missing, unknown, revoked or expired."""
+
+    code = "unauthenticated"
+
+
+class ForbiddenError(CallerError):
+    """The account's roles, tenant or owner do not permit the request."""
+
+    code = "forbidden"
+
+
 class ProtocolError(CallerError):
     """A message is malformed, or its buffers do not match its header."""
 

@@ -21,6 +21,7 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN,
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.tenants import MARK, restricted, tenant_of
 
 DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction
@@ -67,6 +68,13 @@ def compile_within_budget(expression: bytes, schema: Schema, limits: Limits) -> 
     """Compile a new subscription's JSON-encoded expression, or raise `CallerError`."""
     with Budget(limits):  # a new reader, because cached predicates would not be counted
         return ExpressionReader(schema, limits).normalised(decoded(expression))
+
+
+def owned_form(form: Form, owner: str) -> Form:
+    """Return a form with the implicit equality of its qualified owner's tenant."""
+    if not owner.startswith(MARK):
+        return form
+    return restricted(form.normal_form() if isinstance(form, Conjunction) else form, tenant_of(owner))
 
 
 def decoded(expression: bytes) -> Any:

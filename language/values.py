@@ -21,6 +21,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.language.errors import CallerError, ExpressionError, LimitError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.tenants import unqualified
 
 _TWO_63 = 2.0**63
 
@@ -204,6 +205,8 @@ def check_name(
             limit="no lone surrogates",
             remedy="Send UTF-8.",
         )
+    if size_bytes > limits.name_size_bytes_max:
+        size_bytes = utf8_size_bytes(unqualified(name))  # a tenant's prefix does not count
     if size_bytes > limits.name_size_bytes_max:
         raise LimitError(
             f"the {what} is too long, in UTF-8 bytes",

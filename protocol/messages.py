@@ -56,6 +56,8 @@ class Op(enum.StrEnum):
     VERIFY = "verify"
     JOB = "job"
     STOP = "stop"
+    WHOAMI = "whoami"
+    ACCOUNT = "account"
 
 
 class Answer(enum.StrEnum):
@@ -109,6 +111,8 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.VERIFY: Fields(frozenset(), frozenset({"sample"})),
     Op.JOB: Fields(frozenset({"job"})),
     Op.STOP: Fields(),
+    Op.WHOAMI: Fields(),
+    Op.ACCOUNT: Fields(frozenset({"action"}), frozenset({"name", "settings"})),
 }
 REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.HELLO: frozenset(
@@ -136,6 +140,8 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.VERIFY: frozenset({"job"}),
     Op.JOB: frozenset({"number", "kind", "state", "seconds", "answer", "error"}),
     Op.STOP: frozenset(),
+    Op.WHOAMI: frozenset({"result"}),
+    Op.ACCOUNT: frozenset({"result"}),
 }
 SUBSCRIBE_ITEM_FIELDS = Fields(
     frozenset({"expr"}), frozenset({"id", "owner", "valid_from", "valid_until", "metadata"})

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.cluster import Cluster
     from pubsub_cluster.embedded import Engine
     from pubsub_cluster.language.errors import (
+        AuthenticationError,
         BusyError,
         CallerError,
         ClusterError,
@@ -20,10 +21,12 @@ if TYPE_CHECKING:
         DuplicateIdError,
         EventError,
         ExpressionError,
+        ForbiddenError,
         LimitError,
         PoisonBatchError,
         ProtocolError,
         PubSubError,
+        QuotaError,
         ReplyTimeoutError,
         SchemaConflictError,
         SegmentError,
@@ -43,6 +46,7 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncClient",
     "Attribute",
+    "AuthenticationError",
     "BusyError",
     "CallerError",
     "Client",
@@ -54,6 +58,7 @@ __all__ = [
     "EventError",
     "ExpressionError",
     "Finding",
+    "ForbiddenError",
     "LimitError",
     "Limits",
     "Matches",
@@ -63,6 +68,7 @@ __all__ = [
     "ProtocolError",
     "PubSubError",
     "PubSubWarning",
+    "QuotaError",
     "RefusedEventWarning",
     "ReplyTimeoutError",
     "Schema",
@@ -86,6 +92,7 @@ __all__ = [
 _HOMES = {
     "AsyncClient": "client",
     "Attribute": "language.schema",
+    "AuthenticationError": "language.errors",
     "BusyError": "language.errors",
     "CallerError": "language.errors",
     "Client": "client",
@@ -97,6 +104,7 @@ _HOMES = {
     "EventError": "language.errors",
     "ExpressionError": "language.errors",
     "Finding": "language.lint.findings",
+    "ForbiddenError": "language.errors",
     "LimitError": "language.errors",
     "Limits": "language.limits",
     "Matches": "client",
@@ -107,6 +115,7 @@ _HOMES = {
     "PubSubError": "language.errors",
     "PubSubWarning": "language.user_warnings",
     "RefusedEventWarning": "language.user_warnings",
+    "QuotaError": "language.errors",
     "ReplyTimeoutError": "language.errors",
     "Schema": "language.schema",
     "SchemaConflictError": "language.errors",

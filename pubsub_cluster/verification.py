@@ -33,6 +33,7 @@ from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.tenants import restricted, tenant_key, tenant_of
 from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
@@ -40,6 +41,7 @@ from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.index.layout import LAYOUT_INFO, attach_layout
 from pubsub_cluster.system.process import leave
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.matching.visibility import Visibility
 
 EVENTS = 64
 EXAMPLES = 8
@@ -132,6 +134,7 @@ class _Verification:
             return  # expired: compaction drops its expression
         owner = int(columns.owner[row])
         form = self._normalised(msgspec.json.decode(change.expression or b""))
+        form = restricted(form, tenant_of(change.owner))
         for what, stored, held in (
             ("id", change.subscription_id, reader.subscription_id(row)),
             ("owner", change.owner, reader.owner_name(owner) if owner >= 0 else None),
@@ -144,23 +147,24 @@ class _Verification:
     def compare_answers(self, changes: list[Change]) -> None:
         """Compare the engine with the naive matcher on events built from the sample."""
         naive = NaiveMatcher(self._untyped, self._limits)
-        candidates: list[dict[str, Any]] = []
+        candidates: list[tuple[str, dict[str, Any]]] = []
         clock_us = self._task.clock_us
         changes = [c for c in changes if c.valid_until is None or c.valid_until > clock_us]
         for change in changes:
             expression = self._expression(change)
             naive.subscribe(change.subscription_id, expression)
             if len(candidates) < EVENTS:
-                candidates.append(dict(_values(expression)))
-        events, expected = [], []
-        for event in candidates:
+                candidates.append((tenant_of(change.owner), dict(_values(expression))))
+        events, tenants, expected = [], [], []
+        for tenant, event in candidates:
             try:
-                expected.append(set(naive.match(event)))
+                expected.append({name for name in naive.match(event) if tenant_of(name) == tenant})
+                tenants.append(tenant)
                 events.append(event)
             except PubSubError:
                 continue  # these values do not form a valid event
         rows = [self._row_of[change.handle] for change in changes if change.handle in self._row_of]
-        answers = self._answers(events, np.array(sorted(rows), np.int64))
+        answers = self._answers(events, tenants, np.array(sorted(rows), np.int64))
         self.facts["events"] = len(events)
         self.facts["matches"] = sum(map(len, expected))
         for event, ours, theirs in zip(events, answers, expected, strict=True):
@@ -169,7 +173,7 @@ class _Verification:
                 verb = "does not match" if name in theirs else "matches"
                 self.report(f"{name} {verb} {event} in the layout", len(ours ^ theirs))
 
-    def _answers(self, events: list[dict[str, Any]], rows: Any) -> list[set[str]]:
+    def _answers(self, events: list[dict[str, Any]], tenants: list[str], rows: Any) -> list[set[str]]:
         if not events:
             return []
         engine = MatchEngine(self._reader, self._untyped, self._limits)
@@ -181,7 +185,12 @@ class _Verification:
         payload = payload_of(events)
         check_payload(payload.header, payload.buffers, self._limits)
         batch = engine.read(payload.header, payload.buffers, self._counts)
+        keys = np.array([tenant_key(tenant) for tenant in tenants], np.int64)
+        batch.set_tenants(keys)
         result = engine.match_batch(batch, generation, self._counts, version=self._task.version)
+        visibility = Visibility(self._reader)
+        visibility.tenants.follow(self._counts.owners)
+        result = visibility.keep_tenants(result, keys)
         found = []
         for first, stop in zip(result.event_offsets[:-1], result.event_offsets[1:], strict=True):
             mine = np.intersect1d(result.rows[first:stop], rows)

@@ -21,9 +21,11 @@ import zmq
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.protocol.batch import Payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.slicing import slice_payload
+from pubsub_cluster.protocol.batch.tenants import event_tenants
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.store import rows_for
@@ -194,6 +196,8 @@ class TunerLoop:
             return 0, []
         catalogue = self._catalogues.of(check.catalogue_segment)
         (values,) = exact_values(header, buffers, [0], self._schema, self._limits)
+
+        values[TENANT_ATTRIBUTE] = (int(event_tenants(payload.header)[check.event_idx]),)
         return check_event(catalogue, values, check, self._random)
 
     @fault_point("tuner.fold")

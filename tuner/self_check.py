@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.language.reference.normal_form import Values, form_holds
+from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.tuner.messages import Check, Difference
@@ -32,6 +33,8 @@ def is_match(catalogue: CatalogueReader, row: int, values: Values, check: Check)
         return False
     window = window_of(columns, check.window_count, row)
     if window is not None and not window[0] <= check.now_us < window[1]:
+        return False
+    if tenant_key(tenant_of(catalogue.subscription_id(row))) not in values.get(TENANT_ATTRIBUTE, (0,)):
         return False
     return form_holds(catalogue.normal_form(row), values)
 
@@ -80,4 +83,4 @@ def _picked(check: Check, random: np.random.Generator) -> list[int]:
 
 
 def _shown(values: Values) -> dict[str, Any]:
-    return {name: list(found) for name, found in values.items()}
+    return {name: list(found) for name, found in values.items() if name != TENANT_ATTRIBUTE}

@@ -15,6 +15,7 @@ import zmq
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.buffers.slab import SlabReader
@@ -210,6 +211,8 @@ class WorkerLoop:
             batch = self._engine.read(header, buffers, counts, catalogue.reader)
             if batch.fallback_count and self._setup.shard_idx == 0:  # every shard reads the same events
                 self._counters.add("fallback_events", batch.fallback_count)
+            if catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header:
+                batch.set_tenants(event_tenants(header))
             refused = batch.refused
             decoded_us = now_us()
             self._swap.note_batch(catalogue.name, counts, task.version)
@@ -222,6 +225,8 @@ class WorkerLoop:
                 task.version,
             )
             result = catalogue.visibility.keep(result, counts, task.version, task.now_us, refused)
+            if batch.tenants is not None:
+                result = catalogue.visibility.keep_tenants(result, batch.tenants)
             matched_us = now_us()
             if matched_us >= self._observe_at_us and task.generation:
                 self._observe_at_us = matched_us + OBSERVE_INTERVAL_US

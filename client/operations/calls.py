@@ -25,6 +25,7 @@ from pubsub_cluster.client.batches.splitting import is_splittable, joined_matche
 from pubsub_cluster.client.catalogue import CatalogueCalls, Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity
 from pubsub_cluster.client.matches import Matches, matches_from_reply
+from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.reporting import report_refused
@@ -42,7 +43,7 @@ AnswerName: TypeAlias = Literal["handles", "counts", "none"]
 _Pending = TypeVar("_Pending")
 
 
-class Calls(AdminCalls, SchemaCalls):
+class Calls(AccountCalls, AdminCalls, SchemaCalls):
     """The calls shared by `Client` and `AsyncClient`."""
 
     def __init__(self, session: Session, publisher: str | None) -> None:

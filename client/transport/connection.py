@@ -23,9 +23,11 @@ from typing import Any
 
 from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.language.errors import (
+    AuthenticationError,
     BusyError,
     ProtocolError,
     PubSubError,
+    QuotaError,
     ReplyTimeoutError,
     error_from_dict,
 )
@@ -135,6 +137,7 @@ class Connection:
         self.listen_errors: dict[ListenKey, PubSubError] = {}
         self.heard_at_s: float | None = None
         self.greeted_at_s = -math.inf  # only a `hello` reply reveals a restart
+        self.waits_for_quota = False
         self.reconnect_count = 0
         self.stray_count = 0
 
@@ -244,6 +247,13 @@ class Connection:
         for request in list(self._pending.values()):
             self._finish(request, now_s, error=error)
 
+    def refused(self, error: PubSubError, now_s: float) -> None:
+        """Fail the handshake, the pending requests and, if the credentials are at fault, the listeners."""
+        self.hello_error = error
+        self.close(error, now_s)
+        if isinstance(error, AuthenticationError):
+            self.listen_errors.update(dict.fromkeys(self._listening, error))
+
     def _due(self, at_s: float) -> None:
         self._due_s = min(self._due_s, at_s)
 
@@ -279,7 +289,8 @@ class Connection:
             self._finish(request, now_s, reply=message)
             return
         error = _error_of(message)
-        if not (isinstance(error, BusyError) and self._retry_later(request, error, now_s)):
+        can_wait = self.waits_for_quota and isinstance(error, QuotaError) and "retry_after_s" in error.fields
+        if not ((can_wait or isinstance(error, BusyError)) and self._retry_later(request, error, now_s)):
             self._finish(request, now_s, error=error)
 
     def _finish(
@@ -290,7 +301,7 @@ class Connection:
         if request.on_finish is not None:
             self.finished.append(request)
 
-    def _retry_later(self, request: Request, error: BusyError, now_s: float) -> bool:
+    def _retry_later(self, request: Request, error: PubSubError, now_s: float) -> bool:
         pause_s = error.fields.get("retry_after_s", 0.0)
         pause_s = float(pause_s) if isinstance(pause_s, int | float) else 0.0
         resend_at_s = now_s + max(pause_s, 0.001)
@@ -303,8 +314,7 @@ class Connection:
     def _on_probe_answer(self, message: Message, now_s: float) -> Instructions:
         self._probe_id = None
         if message.op == ERROR:
-            self.hello_error = _error_of(message)
-            self.close(self.hello_error, now_s)
+            self.refused(_error_of(message), now_s)
             return NOTHING
         previous, self.hello = self.hello, message.header
         self.greeted_at_s = now_s
@@ -352,6 +362,8 @@ class Connection:
 
     def no_reply(self, condition: str, remedy: str = NO_REPLY_REMEDY) -> ReplyTimeoutError:
         """Return the error for a request that timed out."""
+        if self.hello is None and self._endpoint.startswith("tcp://"):  # a wrong server key is not reported
+            remedy += " If it has accounts, check that your credentials are from this cluster."
         return ReplyTimeoutError(
             condition,
             seen=self._endpoint,

@@ -6,6 +6,7 @@ unanswered requests, so a full queue and a lost connection are handled alike.
 
 from __future__ import annotations
 
+import os
 import select
 import time
 from collections.abc import Mapping, Sequence
@@ -13,8 +14,9 @@ from typing import Any
 
 import zmq
 
+from pubsub_cluster.client.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.language.errors import AuthenticationError, CallerError
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.multicast import Record
 from pubsub_cluster.protocol.tcp import configure_tcp
@@ -24,6 +26,7 @@ QUEUED_MESSAGES_MAX = 1_000
 NOT_LAST = int(zmq.NOBLOCK) | int(zmq.SNDMORE)
 LAST = int(zmq.NOBLOCK)
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
+HANDSHAKE_REFUSED = zmq.EVENT_HANDSHAKE_FAILED_AUTH | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
 SELECT_DESCRIPTORS_MAX = 1_024
 COPIED_SIZE_BYTES_MAX = 1 << 19
 """Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
@@ -36,6 +39,7 @@ class Transport:
     ----------
     endpoint : str
         ``ipc://...`` or ``tcp://...``. Connecting succeeds whether or not anything listens there.
+    login : Login
 
     Raises
     ------
@@ -43,7 +47,9 @@ class Transport:
         `endpoint` is invalid.
     """
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, login: Login = NO_LOGIN) -> None:
+        self._login = login
+        self._monitor: zmq.Socket[bytes] | None = None
         self._endpoint = endpoint
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         try:
@@ -72,7 +78,7 @@ class Transport:
 
     def reopen(self) -> None:
         """Reconnect, discarding all queued messages."""
-        self._socket.close(linger=0)
+        self._close(self._socket)
         self._socket = self._open()
         if self.records is not None:
             self._watch_both()
@@ -80,6 +86,8 @@ class Transport:
     def send(self, frames: Sequence[Buffer]) -> None:
         """Queue a message; large buffers are not copied and must not change before their answer."""
         try:
+            if self._login.frame is not None:
+                self._socket.send(self._login.frame, NOT_LAST)
             for frame in frames[:-1]:
                 self._socket.send(frame, NOT_LAST, copy=memoryview(frame).nbytes < COPIED_SIZE_BYTES_MAX)
             self._socket.send(frames[-1], LAST, copy=memoryview(frames[-1]).nbytes < COPIED_SIZE_BYTES_MAX)
@@ -115,13 +123,29 @@ class Transport:
     def close(self) -> None:
         """Close the sockets at once."""
         self._close_records()
-        self._socket.close(linger=0)
+        self._close(self._socket)
         self._context.term()
 
     @property
     def readable(self) -> bool:
         """True when a message or a record has arrived."""
         return self._has_message() or (self.records is not None and self.records.readable)
+
+    def refusal(self) -> AuthenticationError | None:
+        """Return the error if the cluster has refused this socket's handshake."""
+        if self._monitor is None or not self._monitor.poll(0):
+            return None
+        return AuthenticationError(
+            "the cluster does not accept this key" if self._login.options else "the cluster requires a key",
+            seen=self._endpoint,
+            remedy="Give the credentials that `pubsub-cluster account add --json` prints (--credentials FILE).",
+        )
+
+    def _close(self, socket: zmq.Socket[bytes]) -> None:
+        if self._monitor is not None:
+            socket.disable_monitor()
+            self._monitor.close(linger=0)
+        socket.close(linger=0)
 
     def _has_message(self) -> bool:
         return int(self._socket.getsockopt(EVENTS)) & READABLE != 0
@@ -147,11 +171,21 @@ class Transport:
         socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.MAXMSGSIZE, REPLY_FRAME_SIZE_BYTES_MAX)
+        for option, key in self._login.options.items():
+            socket.setsockopt(option, key)
+        if self._login.options:  # unguessable, so that no other client can take it over after a disconnect
+            socket.setsockopt(zmq.ROUTING_ID, os.urandom(16).hex().encode())
+        if str(self._endpoint).startswith("tcp://"):
+            address = f"inproc://monitor-{os.urandom(8).hex()}"
+            socket.monitor(address, HANDSHAKE_REFUSED)
+            self._monitor = self._context.socket(zmq.PAIR)
+            self._monitor.setsockopt(zmq.RCVHWM, 0)  # a full monitor would block the I/O thread
+            self._monitor.connect(address)
         try:
             configure_tcp(socket, self._endpoint)
             socket.connect(self._endpoint)
         except (zmq.ZMQError, TypeError) as error:
-            socket.close(linger=0)
+            self._close(socket)
             raise CallerError(
                 f"invalid endpoint: {error}",
                 seen=self._endpoint,

@@ -23,6 +23,7 @@ from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, notify_frames
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -49,8 +50,8 @@ class Dispatcher:
         Notifications since the start.
     durable : DurableService or None
         Set after construction.
-    unmatched : UnmatchedNotifier
-        Listeners for unmatched events.
+    unmatched : dict of str to UnmatchedNotifier
+        Listeners for unmatched events, by tenant.
     """
 
     def __init__(
@@ -60,7 +61,7 @@ class Dispatcher:
         self.multicast = Multicast(send, None) if multicast is None else multicast
         self.listeners = Listeners()
         self.counters = DeliveryCounters()
-        self.unmatched = UnmatchedNotifier(send)
+        self.unmatched: dict[str, UnmatchedNotifier] = {}
         self.durable: DurableService | None = None
         self.sent = 0
         self.dropped = 0
@@ -92,7 +93,11 @@ class Dispatcher:
         self.counters.begin(heard.number, owner)
         sequence = int(self.listeners.sequences[heard.number])
         records = self.multicast.listens(identity, heard.number, now_s) if takes_records else None
-        return {"owner": owner, "number": heard.number, "sequence": sequence, "records": records}
+        return {"owner": unqualified(owner), "number": heard.number, "sequence": sequence, "records": records}
+
+    def unmatched_of(self, tenant: str) -> UnmatchedNotifier:
+        """Return the notifier of a tenant's unmatched events, creating it if needed."""
+        return self.unmatched.setdefault(tenant, UnmatchedNotifier(self._send))
 
     def unlisten(self, identity: bytes, owner: str) -> None:
         """Remove a listener; idempotent."""
@@ -120,7 +125,8 @@ class Dispatcher:
         """Send every listener an empty notification to detect closed connections."""
         for listener in self.listeners:
             self._push(listener, NO_OWNER, {"publisher": "", "batch_id": ""}, [])
-        self.unmatched.sweep()
+        for notifier in self.unmatched.values():
+            notifier.sweep()
 
     def notify(
         self,
@@ -154,8 +160,10 @@ class Dispatcher:
         except PubSubError:
             self.listeners.uncount(notified.number)
             raise
-        fields = {"publisher": publisher, "batch_id": batch_id}
-        gone = self.multicast.send(notified, catalogue, fields, event_json, locate, self.counters)
+        fields = {"publisher": unqualified(publisher), "batch_id": batch_id}
+        gone = np.zeros(len(notified.event), np.bool_)
+        if tenant_of(publisher) == DEFAULT_TENANT:  # only its listeners read multicast
+            gone = self.multicast.send(notified, catalogue, fields, event_json, locate, self.counters)
         self._unicast_rest(notified, gone, catalogue, fields, event_json)
         return record
 
@@ -216,7 +224,7 @@ class Dispatcher:
     def _push(
         self, listener: Listener, number: int, fields: dict[str, Any], body: list[dict[str, Any]]
     ) -> None:
-        notified = {"owner": listener.owner, "dropped": listener.dropped, "events": body}
+        notified = {"owner": unqualified(listener.owner), "dropped": listener.dropped, "events": body}
         frames = notify_frames({**notified, **fields})
         try:
             accepted = self._send(listener.identity, frames)
@@ -283,5 +291,5 @@ def _matches(
 ) -> tuple[list[int], list[str]]:
     """Return handles and ids of an entry."""
     matches = slice(int(notified.offsets[entry]), int(notified.offsets[entry + 1]))
-    ids = [catalogue.subscription_id(row) for row in notified.rows[matches].tolist()]
+    ids = [unqualified(catalogue.subscription_id(row)) for row in notified.rows[matches].tolist()]
     return notified.handles[matches].tolist(), ids

@@ -97,14 +97,18 @@ class BatchShape:
         """Return the chunk head for `count` coalesced dense batches."""
         known = self._heads.get(count)
         if known is None:
-            header_json = orjson.dumps({**self.batch, "event_count": count * self.event_count})
-            known = chunk_head(header_json, [count * self.part_bytes] * len(self.batch["columns"]))
+            known = self.head_with(count, {})
             self._heads_size_bytes += len(known.text)
             if self._heads_size_bytes > HEADS_SIZE_BYTES_MAX:
                 self._heads.clear()
                 self._heads_size_bytes = len(known.text)
             self._heads[count] = known
         return known
+
+    def head_with(self, count: int, fields: dict[str, Any]) -> ChunkHead:
+        """Like `head`, with further header fields and without caching."""
+        header_json = orjson.dumps({**self.batch, "event_count": count * self.event_count, **fields})
+        return chunk_head(header_json, [count * self.part_bytes] * len(self.batch["columns"]))
 
 
 class BatchShapeCache:

@@ -20,7 +20,12 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
-from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication, joined
+from pubsub_cluster.coordinator.events.publish_queue import (
+    BUSY_RETRY_AFTER_S,
+    Publication,
+    joined,
+    tenant_fields,
+)
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.notifications.shard_merge import (
     Merged,
@@ -33,6 +38,7 @@ from pubsub_cluster.coordinator.notifications.shard_merge import (
 from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, check_reply_size, defect
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, PubSubError
+from pubsub_cluster.language.tenants import prefix_of, qualified, unqualified
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.protocol.messages import Answer, Buffer, PublishRequest
@@ -113,12 +119,12 @@ class BatchService:
         self._forms = BatchShapeCache(config.limits)
         self.open: dict[int, OpenBatch] = {}
 
-    def key(self, request: PublishRequest) -> tuple[str, str, str]:
+    def key(self, request: PublishRequest, tenant: str) -> tuple[str, str, str]:
         """Validate the publisher and batch id; return the reply cache key."""
         header, limits = request.header, self._config.limits
         publisher = check_name(header.publisher, what="publisher", limits=limits, error=ProtocolError)
         batch_id = check_name(header.batch_id, what="batch id", limits=limits, error=ProtocolError)
-        return ("batch", publisher, batch_id)
+        return ("batch", qualified(tenant, publisher), batch_id)
 
     def read(self, key: tuple[str, ...], request: PublishRequest) -> Publication:
         """Validate the parts of a publish request that do not depend on cluster state.
@@ -178,7 +184,9 @@ class BatchService:
             chunk_idx = self._slab.place(*joined(group))
         else:
             blocks = [publication.frames[0] for publication in group]
-            chunk_idx = self._slab.place_blocks(form.head(len(group)), blocks, form.part_bytes)
+            tenants = tenant_fields(group)
+            head = form.head_with(len(group), tenants) if tenants else form.head(len(group))
+            chunk_idx = self._slab.place_blocks(head, blocks, form.part_bytes)
         if chunk_idx is None:
             raise self._busy("every chunk of the batch slab is in use")
         return chunk_idx
@@ -273,7 +281,7 @@ class BatchService:
             return Reply({}, error=error)
         if publication.is_repeat:
             return Reply(fields, buffers)
-        if self._delivery.unmatched.count:
+        if self._delivery.unmatched:
             self._notify_unmatched(publication, parts.part(number), [int(event) for event in refused])
         if not self._delivery.active:
             return Reply(fields, buffers)
@@ -304,15 +312,18 @@ class BatchService:
         check_reply_size(
             int(catalogue.id_sizes(merged.rows).sum()), "Publish fewer events at a time, or without ids."
         )
-        offsets, text = catalogue.subscription_ids(merged.rows)
+        offsets, text = catalogue.subscription_ids(merged.rows, len(prefix_of(publication.tenant)))
         return [as_bytes(merged.offsets), as_bytes(merged.handles), as_bytes(offsets), text]
 
     def _notify_unmatched(self, publication: Publication, merged: Merged, refused: list[int]) -> None:
+        notifier = self._delivery.unmatched.get(publication.tenant)
+        if notifier is None or not notifier.count:
+            return
         _, publisher, batch_id = publication.key
         json_of = partial(events_as_json, publication.form.batch, publication.buffers)
         now_s = time.monotonic()
         try:
-            self._delivery.unmatched.notify(merged.offsets, refused, publisher, batch_id, json_of, now_s)
+            notifier.notify(merged.offsets, refused, unqualified(publisher), batch_id, json_of, now_s)
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 

@@ -23,6 +23,8 @@ import orjson
 
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape
 from pubsub_cluster.language.errors import BusyError
+from pubsub_cluster.language.tenants import MARK, tenant_key, tenant_of
+from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD
 from pubsub_cluster.protocol.messages import Answer, Buffer
 
 SMALL_EVENTS_MAX = 64
@@ -42,7 +44,7 @@ class Publication(msgspec.Struct):
     Attributes
     ----------
     key : tuple of str
-        Reply cache key, ending in the publisher and batch id.
+        Reply cache key, ending in the qualified publisher and batch id.
     answer : Answer
     ids : bool
     at : int or None
@@ -71,6 +73,11 @@ class Publication(msgspec.Struct):
     alone: bool = False
     valid_until: int | None = None
     is_repeat: bool = False
+
+    @property
+    def tenant(self) -> str:
+        """The publisher's tenant."""
+        return tenant_of(self.key[1])
 
     @property
     def buffers(self) -> Sequence[Buffer]:
@@ -198,10 +205,21 @@ class PublishQueue:
         return group
 
 
+def tenant_fields(group: Sequence[Publication]) -> dict[str, Any]:
+    """Return the header field with the events' tenants; none if all belong to the default tenant."""
+    if not any([publication.key[1].startswith(MARK) for publication in group]):
+        return {}
+    return {
+        TENANTS_FIELD: [[tenant_key(one.tenant) for one in group], [one.form.event_count for one in group]]
+    }
+
+
 def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
     """Concatenate a group of row payloads; return the JSON header and buffers."""
+    tenants = tenant_fields(group)
     if len(group) == 1:
-        return group[0].form.batch_json, group[0].buffers
+        form = group[0].form
+        return orjson.dumps(form.batch | tenants) if tenants else form.batch_json, group[0].buffers
     ends: list[np.ndarray[Any, Any]] = [np.zeros(1, np.int64)]
     end = 0
     documents: list[Buffer] = []
@@ -211,5 +229,5 @@ def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
         documents.append(events)
         end += len(events)
     offsets = np.concatenate(ends)
-    header = {"format": group[0].form.format, "event_count": len(offsets) - 1}
+    header = {"format": group[0].form.format, "event_count": len(offsets) - 1, **tenants}
     return orjson.dumps(header), [offsets.view(np.uint8).data, b"".join(documents)]

@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, 
 from pubsub_cluster.coordinator.transport.backend import RETAINER, Backend
 from pubsub_cluster.language.errors import BusyError, ClusterError
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.tenants import tenant_of
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.workers.retained import messages as wire
 
@@ -192,7 +193,7 @@ class RetainedService:
         """
         now_us = self.now_us()
         wanted = [
-            (results[idx], wire.Wanted(change.version, change.expression or b""))
+            (results[idx], wire.Wanted(change.version, change.expression or b"", tenant_of(change.owner)))
             for idx, change in made
             if results[idx]["ok"]
             and (change.valid_from is None or change.valid_from <= now_us)

@@ -11,10 +11,13 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
+from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.language.tenants import DEFAULT_SCOPE, Scope, qualified, unqualified
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
@@ -28,7 +31,11 @@ ROWS_PER_PAGE_MAX = 1 << 16
 
 
 def describe(
-    registry: Registry, store: ChangeLog, ids: Any, with_expressions: bool = False
+    registry: Registry,
+    store: ChangeLog,
+    ids: Any,
+    with_expressions: bool = False,
+    who: Principal = LOCAL_OWNER,
 ) -> list[dict[str, Any]]:
     """Return a description or an error for each id.
 
@@ -42,8 +49,9 @@ def describe(
     limit = DESCRIBED_EXPRESSIONS_MAX if with_expressions else DESCRIBED_IDS_MAX
     if len(ids) > limit:
         raise ProtocolError("too many ids in one request", seen=len(ids), limit=limit)
-    found = [_live(registry, subscription_id) for subscription_id in ids]
+    found = [_live(registry, subscription_id, who) for subscription_id in ids]
     results = [description for _, description in found]
+    unqualify_results(results)
     if not with_expressions:
         return results
     versions = [version for version, _ in found if version is not None]
@@ -67,10 +75,11 @@ def describe(
     return results
 
 
-def _live(registry: Registry, subscription_id: Any) -> tuple[int | None, dict[str, Any]]:
+def _live(registry: Registry, subscription_id: Any, who: Principal) -> tuple[int | None, dict[str, Any]]:
     """Return a subscription's version and in-memory fields, or None and an error."""
     try:
-        name, row, live = registry.live(subscription_id)
+        name, row, live = registry.live(qualified(who.scope.tenant, subscription_id))
+        who.check_owner(live.owner)
     except PubSubError as error:
         return None, _refused(error)
     # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
@@ -83,7 +92,9 @@ def _refused(error: PubSubError) -> dict[str, Any]:
     return {"ok": False, "error": error.to_dict()}
 
 
-def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any]:
+def list_page(
+    registry: Registry, store: ChangeLog, after: Any, scope: Scope = DEFAULT_SCOPE
+) -> dict[str, Any]:
     """Return a page of live subscriptions in handle order, and the next cursor.
 
     Parameters
@@ -108,7 +119,7 @@ def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any
     if not registry.by_handle.follow(handle):
         return {"items": [], "next": first, "version": version}
     rows, following = registry.by_handle.window(handle, first, ROWS_PER_PAGE_MAX)
-    page = rows[columns.removed_version[rows] == 0].tolist()
+    page = registry.live_rows(scope, rows).tolist()
     if len(page) > LISTED_MAX:
         following = int(handle[page[LISTED_MAX]])
         del page[LISTED_MAX:]
@@ -118,7 +129,7 @@ def list_page(registry: Registry, store: ChangeLog, after: Any) -> dict[str, Any
     items: list[dict[str, Any]] = []
     size_bytes = 0
     for row, made in zip(page, versions, strict=True):
-        name = reader.subscription_id(row)
+        name = unqualified(reader.subscription_id(row))
         expression = _written(written, made, name)
         size_bytes += len(expression) + len(name)
         if items and size_bytes > LISTED_SIZE_BYTES_MAX:

@@ -6,11 +6,13 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.language.tenants import DEFAULT_SCOPE
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Message, Op
 
@@ -23,18 +25,21 @@ class ListenHandler:
     delivery: Dispatcher
     durable: DurableService
 
-    def answer(self, identity: bytes, message: Message, op: Op) -> Reply | None:
+    def answer(self, identity: bytes, message: Message, op: Op, who: Principal) -> Reply | None:
         """Return the reply, or None if it is sent later, once the change is durable."""
         header, delivery, durable = message.header, self.delivery, self.durable
         if op is Op.ACKNOWLEDGE:
-            durable.acknowledge(header["number"], header["sequence"])
+            durable.acknowledge(header["number"], header["sequence"], who.check_owner)
             return Reply({})
         if "unmatched" in header:
-            return self._answer_operator(identity, header, op)
-        owner = self._name(header.get("owner"), "owner")
+            return self._answer_operator(identity, header, op, who.scope.tenant)
+        owner = who.stored_owner(self._name(header.get("owner"), "owner"))
         if header.get("durable") is None and op is not Op.FORGET:
             if op is Op.LISTEN:
-                takes_records = header.get("records") is True
+                # A multicast record shows its event and matches to every reader, so accounts get unicast.
+                takes_records = (
+                    header.get("records") is True and who.account is None and who.scope == DEFAULT_SCOPE
+                )
                 return Reply(delivery.listen(identity, owner, time.monotonic(), takes_records))
             delivery.unlisten(identity, owner)
             return Reply({})
@@ -49,7 +54,7 @@ class ListenHandler:
                 fields = durable.forget(identity, message.request, owner, name)
         return None if fields is None else Reply(fields)
 
-    def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op) -> Reply:
+    def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op, tenant: str) -> Reply:
         """Add or remove a listener for unmatched events."""
         others = sorted(header.keys() & {"owner", "durable", "window"})
         if header["unmatched"] is not True or others:
@@ -57,7 +62,7 @@ class ListenHandler:
                 "`unmatched` must be true and cannot be combined with `owner`, `durable` or `window`",
                 seen=others or header["unmatched"],
             )
-        unmatched = self.delivery.unmatched
+        unmatched = self.delivery.unmatched_of(tenant)
         if op is Op.LISTEN:
             return Reply(unmatched.listen(identity))
         unmatched.unlisten(identity)

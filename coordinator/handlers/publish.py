@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import Answered, BatchService, OpenBatch
@@ -49,6 +50,7 @@ class PublishHandler:
     retained: RetainedService
     delivery: Dispatcher
     multicast: Multicast
+    quotas: PublishQuotas
     carry_out: CarryOut
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
 
@@ -67,7 +69,7 @@ class PublishHandler:
         """Return whether a publication is in flight or was accepted recently."""
         return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
 
-    def submit(self, identity: bytes, request: PublishRequest, now_s: float) -> Reply | None:
+    def submit(self, identity: bytes, request: PublishRequest, now_s: float, tenant: str) -> Reply | None:
         """Accept a request; return a finished retry's cached reply, or None if the reply comes later.
 
         Raises
@@ -76,7 +78,7 @@ class PublishHandler:
             It is refused; nothing is kept.
         """
         reply_cache = self.reply_cache
-        key = self.batches.key(request)
+        key = self.batches.key(request, tenant)
         publication = self.batches.read(key, request)
         known = reply_cache.begin(key, identity, request.request, fingerprint(publication))
         if isinstance(known, Reply):
@@ -85,6 +87,7 @@ class PublishHandler:
             return None
         try:
             publication.is_repeat = reply_cache.was_answered(key)
+            self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
                 self.retained.admit()
             if publication.small:
@@ -96,6 +99,7 @@ class PublishHandler:
             reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
         self.resources.count.add("batches_accepted", 1)
+        self.quotas.charge(tenant, publication.form.event_count, now_s)
         self._accepted_s = now_s
         return None
 

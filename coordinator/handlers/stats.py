@@ -7,10 +7,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import ProtocolError, UnknownIdError
+from pubsub_cluster.language.tenants import Scope, qualified
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -18,7 +20,7 @@ MICROSECONDS = 1_000_000
 
 
 def stats(
-    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, header: dict[str, Any]
+    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, header: dict[str, Any], scope: Scope
 ) -> list[dict[str, Any]]:
     """Return the counters of the named, or the top, subscriptions, owners or groups.
 
@@ -42,19 +44,24 @@ def stats(
     if names is not None and any(type(name) is not named_by for name in names):
         what = "numbers" if kind == "group" else "strings"
         raise ProtocolError(f"{kind} names must be {what}", seen=names)
+    if kind == "group":
+        return _groups(sent, names, top)
+    if names is not None:
+        names = [qualified(scope.tenant, name) for name in names]
     if kind == "subscription":
-        return _subscriptions(registry, matched, names, top)
-    if kind == "owner":
-        return _owners(registry, matched, sent, names, top)
-    return _groups(sent, names, top)
+        items = _subscriptions(registry, matched, names, top, scope)
+    else:
+        items = _owners(registry, matched, sent, sent.most(top, scope.has_owner) if names is None else names)
+    items = [item for item in items if scope.has_owner(item["owner"])]
+    unqualify_results(items)
+    return items
 
 
 def _subscriptions(
-    registry: Registry, matched: MatchCounters, names: list[Any] | None, top: int
+    registry: Registry, matched: MatchCounters, names: list[Any] | None, top: int, scope: Scope
 ) -> list[dict[str, Any]]:
     if names is None:
-        # Some of the top subscriptions may have been removed.
-        found = _live(registry, matched.most(2 * top + COUNTED_ITEMS_MAX).tolist(), top)
+        found = _live(registry, _most_matched(registry, matched, top, scope).tolist(), top)
     else:
         found = []
         for name in names:
@@ -68,6 +75,18 @@ def _subscriptions(
         {"id": name, "handle": handle, "owner": owner, "matches": count, "last_match": _instant(last)}
         for (name, handle, owner), count, last in zip(found, counts.tolist(), last_s.tolist(), strict=True)
     ]
+
+
+def _most_matched(
+    registry: Registry, matched: MatchCounters, top: int, scope: Scope
+) -> npt.NDArray[np.uint64]:
+    """Return handles in a scope, those with the most matches first."""
+    if registry.is_all_in(scope):
+        return matched.most(2 * top + COUNTED_ITEMS_MAX)  # some may have been removed
+    handles = registry.catalogue.columns.handle[registry.live_rows(scope)]
+    counts = matched.of(handles)[0].astype(np.int64)
+    hit = np.flatnonzero(counts)
+    return handles[hit[np.lexsort((handles[hit], -counts[hit]))[:top]]]
 
 
 def _live(registry: Registry, handles: list[int], count: int) -> list[tuple[str, int, str]]:
@@ -90,10 +109,10 @@ def _live(registry: Registry, handles: list[int], count: int) -> list[tuple[str,
 
 
 def _owners(
-    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, names: list[Any] | None, top: int
+    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, names: list[str]
 ) -> list[dict[str, Any]]:
     items = []
-    for name in sent.most(top) if names is None else names:
+    for name in names:
         handles = _handles_of(registry, name)
         counts, last_s = matched.of(handles)
         matches = {

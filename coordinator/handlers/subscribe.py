@@ -6,6 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.coordinator.access.audit import AuditLog
+from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
+from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges, unqualify_results
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
@@ -15,6 +19,7 @@ from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, qualified, tenant_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 
 NOT_KEPT = ("store_failed", "cluster_error")  # transient errors are not cached
@@ -31,6 +36,8 @@ class ChangeHandler:
     registry: Registry
     store: ChangeLog
     retained: RetainedService
+    quotas: SubscriptionQuotas
+    audit: AuditLog
     is_publishing: Callable[[float], bool]  # changes are throttled while it returns True
 
     def __post_init__(self) -> None:
@@ -39,7 +46,7 @@ class ChangeHandler:
             self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
         )
 
-    def submit(self, identity: bytes, message: Message, op: Op) -> Reply | None:
+    def submit(self, identity: bytes, message: Message, op: Op, who: Principal) -> Reply | None:
         """Accept a request; return the cached reply if it is a retry.
 
         Raises
@@ -47,7 +54,9 @@ class ChangeHandler:
         ProtocolError, LimitError, BusyError
             As `ChangeQueue.submit`.
         """
-        key: Key = ("change", op, message.request)
+        # Replies are replayed only to the account that asked.
+        request = message.request if who.account is None else f"{who.account}/{message.request}"
+        key: Key = ("change", op, qualified(who.scope.tenant, request))
         known = self.reply_cache.begin(key, identity, message.request)
         if isinstance(known, Reply):
             return known
@@ -55,7 +64,10 @@ class ChangeHandler:
             return None
         try:
             items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
-            self.queue.submit(identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT))
+            stage = ScopedChanges(who, self.registry, self.quotas, self.audit).stage_many
+            self.queue.submit(
+                identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT), stage
+            )
         except Exception:
             self.reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
@@ -65,6 +77,8 @@ class ChangeHandler:
         """Send the answer of a finished request."""
         # Cache the reply if any item took effect, so that a retry is not applied twice.
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
+        if tenant_of(key[-1]) != DEFAULT_TENANT:
+            unqualify_results(fields["results"])
         reply = change_reply(**fields)
         identity, request = self.reply_cache.finish(key, reply, keep=kept or not fields["results"])
         errors = [result["error"] for result in fields["results"] if not result["ok"]]

@@ -8,6 +8,7 @@ name.
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -134,11 +135,11 @@ class DeliveryCounters:
         kept = self._kept.get(owner)
         return OwnerCounters(0, 0, 0, 0, 0) if kept is None else OwnerCounters(*kept.tolist())
 
-    def most(self, count: int) -> list[str]:
+    def most(self, count: int, is_wanted: Callable[[str], bool] = bool) -> list[str]:
         """Return the top `count` owners by notifications sent."""
         sent = {owner: int(self._columns[0, number]) for owner, number in self._number_of.items()}
         sent |= {owner: int(column[0]) for owner, column in self._kept.items()}
-        return sorted(sent, key=lambda owner: (-sent[owner], owner))[:count]
+        return sorted(filter(is_wanted, sent), key=lambda owner: (-sent[owner], owner))[:count]
 
     def groups(self) -> dict[int, dict[str, Any]]:
         """Return the counters of each group that was sent anything, by number."""

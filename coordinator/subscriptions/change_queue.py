@@ -52,6 +52,7 @@ REQUESTS_MAX = 1_024
 REQUESTS_PER_CONNECTION_MAX = 64
 ITEMS_WAITING_MAX = 500_000
 RETRY_AFTER_S = 0.1
+Stage = Callable[[Op, list[Any]], list[tuple[Change, dict[str, Any]] | Exception]]
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -66,6 +67,7 @@ class ChangeRequest:
     outstanding: int = 0
     results: list[dict[str, Any]] = field(default_factory=list)
     retained_max: int = 0
+    stage: Stage | None = None  # replaces `Registry.stage_many`
     made: list[tuple[int, Change]] = field(default_factory=list)  # new subscriptions, by their results
     compilation: Compilation | None = None  # of the next item
     slice_items_max: int = SLICE_ITEMS_MOST
@@ -147,7 +149,13 @@ class ChangeQueue:
         raise NotQuick
 
     def submit(
-        self, identity: bytes, key: tuple[str, ...], op: Op, items: Any, retained_max: Any = 0
+        self,
+        identity: bytes,
+        key: tuple[str, ...],
+        op: Op,
+        items: Any,
+        retained_max: Any = 0,
+        stage: Stage | None = None,
     ) -> None:
         """Queue a request; `retained_max` limits the retained events per new subscription.
 
@@ -188,7 +196,7 @@ class ChangeQueue:
                 retry_after_s=RETRY_AFTER_S,
             )
         self._queues.setdefault(identity, deque()).append(
-            ChangeRequest(key, op, items, retained_max=retained_max)
+            ChangeRequest(key, op, items, retained_max=retained_max, stage=stage)
         )
         self._request_count += 1
         self._item_count += len(items)
@@ -272,7 +280,9 @@ class ChangeQueue:
         stop = min(request.position + count, len(request.items))
         if self._recalled is not None:
             stop = self._recalled.stop_before_known(request.op.value, request.key[-1], request.position, stop)
-        for staged in self._registry.stage_many(request.op, request.items[request.position : stop]):
+        for staged in (request.stage or self._registry.stage_many)(
+            request.op, request.items[request.position : stop]
+        ):
             if isinstance(staged, tuple):
                 change, result = staged
                 changes.append(change)

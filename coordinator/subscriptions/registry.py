@@ -29,13 +29,15 @@ from pubsub_cluster.language.errors import PubSubError, StartError, UnknownIdErr
 from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader
+from pubsub_cluster.language.subscription import ExpressionReader, owned_form
+from pubsub_cluster.language.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
 from pubsub_cluster.shm.catalogue.rows import window_of
+from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -74,6 +76,8 @@ class Registry:
         self.base_rows = 0  # rows covered by the active layout
         self.removed_in_base = 0
         self._reader = CatalogueReader.of(catalogue)
+        self._tenants = RowTenants(self._reader)
+        self.rollbacks = 0
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
         self._metadata = MetadataTable()
         self.row_versions = RowVersions()
@@ -90,13 +94,23 @@ class Registry:
         """
         return self._staging.subscribe(item)
 
-    def stage_many(self, op: Op, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
+    def stage_many(
+        self, op: Op, items: Sequence[Any], guard: Callable[[Change], None] | None = None
+    ) -> list[tuple[Change, Answer] | Exception]:
         """Stage a request's items; return a result or an exception for each that the pace allows."""
-        if op is Op.SUBSCRIBE:
-            return self._staging.subscribe_many(items)
-        if op is Op.UNSUBSCRIBE:
-            return self._staging.unsubscribe_many(items)
-        return self._staging.each(self._staging.update, items)
+        self._staging.guard = guard
+        try:
+            if op is Op.SUBSCRIBE:
+                return self._staging.subscribe_many(items)
+            if op is Op.UNSUBSCRIBE:
+                return self._staging.unsubscribe_many(items)
+            return self._staging.each(self._staging.update, items)
+        finally:
+            self._staging.guard = None
+
+    def staged_changes(self) -> list[Change]:
+        """Return the changes that are not applied yet, in version order."""
+        return self._staging.changes()
 
     @property
     def linter(self) -> Linter:
@@ -128,6 +142,22 @@ class Registry:
         if row < 0:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
         return name, row, self._live_row(row, name)
+
+    def is_all_in(self, scope: Scope) -> bool:
+        """Return whether a scope is known to contain every row."""
+        return scope == DEFAULT_SCOPE and not self._tenants.follow(self.catalogue.counts().owners)
+
+    def live_rows(self, scope: Scope, among: I8 | None = None) -> I8:
+        """Return the live rows in a scope, out of `among` or of all rows."""
+        columns, counts = self.catalogue.columns, self.catalogue.counts()
+        rows = np.arange(counts.rows) if among is None else among
+        if scope.owner is not None:
+            number = self.catalogue.owner_number(qualified(scope.tenant, scope.owner))
+            rows = rows[:0] if number is None else rows[columns.owner[rows] == number]
+        elif self._tenants.follow(counts.owners) or scope != DEFAULT_SCOPE:
+            rows = rows[self._tenants.of(rows) == tenant_key(scope.tenant)]
+        live: I8 = rows[columns.removed_version[rows] == 0]
+        return live
 
     def all_metadata(self) -> dict[str, bytes]:
         """Return a copy of the metadata, by subscription id."""
@@ -176,6 +206,7 @@ class Registry:
         self.ready_move(move)
         self.catalogue = move.new
         self._reader = CatalogueReader.of(move.new)
+        self._tenants = RowTenants(self._reader)
         self._live.renumber(new_row, self._reader.id_bytes)
         self.row_versions.move(new_row)
         self.by_handle = HandleOrder()
@@ -291,6 +322,7 @@ class Registry:
 
     def rollback(self) -> None:
         """Discard all staged changes after a failed commit."""
+        self.rollbacks += 1
         self._staging.forget(self.version)
 
     @fault_point("snapshot.take_over")
@@ -370,7 +402,7 @@ class Registry:
                 if last.get(change.subscription_id, change.version) != change.version:
                     continue
             try:
-                waiting.append(Staged(change, form_of(change.expression or b"")))
+                waiting.append(Staged(change, owned_form(form_of(change.expression or b""), change.owner)))
                 if len(waiting) == REPLAY_GROUP:
                     self._apply(waiting)
                     waiting = []

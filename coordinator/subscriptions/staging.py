@@ -40,8 +40,10 @@ from pubsub_cluster.language.subscription import (
     compile_within_budget,
     decoded,
     encode_metadata,
+    owned_form,
     window_given,
 )
+from pubsub_cluster.language.tenants import MARK, qualified, tenant_of
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
@@ -84,7 +86,7 @@ def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
     if isinstance(form, Conjunction):
         clauses = 1
         literals = predicates = len(form.numbers)
-    elif form.clauses is None or b"$" in expression:
+    elif form.clauses is None or b"$" in expression or change.owner.startswith(MARK):
         return capacity_needed(new_row(change, form))
     else:
         clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
@@ -176,6 +178,8 @@ class Staging:
     expressions : ExpressionReader
     next_version, next_handle : int
         Of the next change and of the next new subscription.
+    guard : callable or None
+        Sees each valid change just before it is staged, and may raise to refuse it.
     """
 
     def __init__(
@@ -195,6 +199,7 @@ class Staging:
         self.next_version = 1
         self.next_handle = 1
         self.linter = Linter(schema, real_clock=False)
+        self.guard: Callable[[Change], None] | None = None
         self.pace = UNHURRIED
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
@@ -268,6 +273,8 @@ class Staging:
 
     def unsubscribe_many(self, ids: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
         """Stage removals, each as `unsubscribe` does."""
+        if self.guard is not None:
+            return self.each(self.unsubscribe, ids)
         texts = [name if type(name) is str else "" for name in ids]
         rows = self._find_rows(texts)
         results: list[tuple[Change, Answer] | Exception] = []
@@ -311,7 +318,9 @@ class Staging:
             if type(item) is ChangeItem:
                 name, owner = item.id, item.owner
                 usual = type(name) is str and name.isascii() and len(name) <= size_bytes_max
-                if usual and (owner is msgspec.UNSET or (type(owner) is str and owner.isascii())):
+                if usual and (
+                    owner is msgspec.UNSET or (type(owner) is str and owner.isascii() and MARK not in owner)
+                ):
                     expression = bytes(item.expr)
                     try:
                         form = read(expression) if len(expression) <= QUICK_SIZE_BYTES_MAX else None
@@ -385,11 +394,12 @@ class Staging:
         self._check_count()
         body = body_of(item, _SUBSCRIBE_KEYS)
         handle = self.next_handle
-        subscription_id = self._new_id(body.get("id"), handle)
         owner = check_name(body.get("owner", DEFAULT_OWNER), what="owner", limits=self.limits)
+        subscription_id = self._new_id(body.get("id"), handle, owner)
         window = window_given(body.get("valid_from"), body.get("valid_until"))
         metadata = encode_metadata(body.get("metadata"), self.limits)
         form, expression = self._form(body)
+        form = owned_form(form, owner)
         change = Change(
             self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata
         )
@@ -409,6 +419,7 @@ class Staging:
         if "metadata" in body:
             metadata = encode_metadata(body["metadata"], self.limits)
         form, expression = self._form(body)
+        form = owned_form(form, live.owner)
         change = Change(
             self.next_version,
             UPDATE,
@@ -431,14 +442,20 @@ class Staging:
         return change, {"ok": True, "id": name, "handle": live.handle}
 
     def _stage(self, change: Change, form: Form | None, reserved: CatalogueCounts = NO_COUNTS) -> None:
+        if self.guard is not None:
+            try:
+                self.guard(change)
+            except Exception:
+                self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
+                raise
         self.next_version += 1
         self._staged_live += ADDED[change.operation]
         self._overlay[change.subscription_id] = change
         self._staged.append(Staged(change, form, reserved))
 
-    def _new_id(self, given: Any, handle: int) -> str:
+    def _new_id(self, given: Any, handle: int, owner: str = DEFAULT_OWNER) -> str:
         if given is None:
-            name = f"s{handle}"
+            name = qualified(tenant_of(owner), f"s{handle}")
             while self._find(name) is not None:
                 name += "'"
             return name
@@ -506,6 +523,10 @@ class Staging:
     def _check_count(self) -> None:
         count, limit = self._count_live() + self._staged_live + 1, self.limits.subscriptions_max
         check_limit("subscriptions_max", count, limit, "live subscriptions", "Unsubscribe some.")
+
+    def changes(self) -> list[Change]:
+        """Return the staged changes in version order."""
+        return [entry.change for entry in self._staged]
 
     def take(self, change_count: int) -> list[Staged]:
         """Return the next `change_count` staged changes, which are durable; `settle` them when applied."""

@@ -179,6 +179,12 @@ class Backend:
             timeout_ms = max(0, min(timeout_ms, int((at_s - now_s) * 1_000)))
         return {source for source, _ in self._poller.poll(timeout_ms)}
 
+    def unwatch(self, sockets: list[zmq.Socket[bytes]]) -> None:
+        """Stop polling sockets until they are passed to `poll` again, so that they can be closed."""
+        for socket in self._watched.intersection(sockets):
+            self._watched.remove(socket)
+            self._poller.unregister(socket)
+
     def receive(self) -> Iterator[ChildMessage]:
         """Yield up to `MESSAGES_PER_TURN` messages from live children."""
         for _ in range(MESSAGES_PER_TURN):

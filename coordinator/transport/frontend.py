@@ -1,4 +1,4 @@
-"""The client-facing ROUTER socket, which never blocks and never drops silently.
+"""The client-facing ROUTER sockets, local and TCP, which never block and never drop silently.
 
 ROUTER_MANDATORY reports an unreachable or slow peer as an error. A reply that cannot be sent is counted. When
 the client retries, it is served from the reply cache, or recomputed if it was too large to cache.
@@ -8,10 +8,19 @@ from __future__ import annotations
 
 import errno
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import zmq
 
+from pubsub_cluster.coordinator.transport.peers import (
+    KEY,
+    LOCAL,
+    OPEN_TCP,
+    TOKEN,
+    identity_of,
+    split_identity,
+    take_local_credential,
+)
 from pubsub_cluster.coordinator.transport.send_backlog import SendBacklog
 from pubsub_cluster.coordinator.transport.sockets import (
     COPIED_SIZE_BYTES_MAX,
@@ -21,6 +30,7 @@ from pubsub_cluster.coordinator.transport.sockets import (
     readable,
     receive,
 )
+from pubsub_cluster.coordinator.transport.zap import KeyChecker
 from pubsub_cluster.language.errors import ProtocolError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.protocol.change_items import parse_change
@@ -56,46 +66,75 @@ class Frontend:
     Parameters
     ----------
     endpoints : sequence of str
-        The private ``ipc://`` endpoint and any configured with `listen`.
+        The private ``ipc://`` endpoint.
     limits : Limits
+    is_valid : callable
+        Returns whether a credential (see `peers`) may still be sent notifications.
     """
 
-    def __init__(self, endpoints: Sequence[str], limits: Limits) -> None:
-        self._context = zmq.Context()
-        self.socket: zmq.Socket[bytes] = self._context.socket(zmq.ROUTER)
-        for option, value in (
-            (zmq.ROUTER_MANDATORY, 1),
-            (zmq.LINGER, 0),
-            (zmq.SNDHWM, SEND_QUEUE_MESSAGES_MAX),
-            (zmq.RCVHWM, RECEIVE_QUEUE_MESSAGES_MAX),
-            (
-                zmq.MAXMSGSIZE,
-                max(limits.batch_size_bytes_max, REQUESTS_SIZE_BYTES_MAX) + FRAME_SLACK_BYTES,
-            ),
-        ):
-            self.socket.setsockopt(option, value)
+    def __init__(
+        self, endpoints: Sequence[str], limits: Limits, is_valid: Callable[[bytes], bool] = bool
+    ) -> None:
+        self._limits, self._is_valid = limits, is_valid
+        self.socket = _router(limits)
         bind(self.socket, endpoints)
+        self.sockets = [self.socket]  # to poll
+        self._socket_of = {LOCAL: self.socket, TOKEN: self.socket}  # by kind of credential
+        self._tcp: zmq.Socket[bytes] | None = None
+        self._keys: KeyChecker | None = None
         self.dropped_replies = 0
         self._multipart_peers: set[bytes] = set()
         self.unread = SendBacklog()
 
-    def receive(self) -> Iterator[tuple[bytes, Message | PublishRequest | PubSubError]]:
+    def listen(
+        self, endpoint: str, server_key: bytes | None, admit_key: Callable[[bytes, str], bool]
+    ) -> None:
+        """Bind the TCP port, with CURVE if there is a key, and drop earlier TCP connections.
+
+        Raises
+        ------
+        StartError
+            The port is in use.
+        """
+        self._close_tcp(linger_ms=0)
+        self._tcp = socket = _router(self._limits)
+        if server_key is not None:
+            self._keys = KeyChecker(socket.context, admit_key)
+            self.sockets.append(self._keys.socket)
+            socket.setsockopt(zmq.CURVE_SERVER, 1)
+            socket.setsockopt(zmq.CURVE_SECRETKEY, server_key)
+            socket.setsockopt(zmq.ZAP_DOMAIN, b"pubsub-cluster")
+        bind(socket, [endpoint])
+        self._socket_of[OPEN_TCP if server_key is None else KEY] = socket
+        self.sockets.append(socket)
+
+    def receive(
+        self, socket: zmq.Socket[bytes]
+    ) -> Iterator[tuple[bytes, Message | PublishRequest | PubSubError]]:
         """Yield validated requests or their errors, for up to `MESSAGES_PER_TURN` messages.
 
         Also stops after `TURN_S`, including the caller's time. Call only when the socket is readable.
         """
+        if self._keys is not None and socket is self._keys.socket:
+            self._keys.answer()
+            return
         until_s = time.monotonic() + TURN_S
         for _ in range(MESSAGES_PER_TURN):
-            identity, frames = receive(self.socket)
+            route, frames, last = receive(socket)
+            if socket is self.socket:
+                credential = take_local_credential(frames)
+            else:
+                credential = OPEN_TCP if self._keys is None else KEY + str(last["User-Id"]).encode()
+            identity = identity_of(credential, route)
             for request in _requests_of(frames):
                 yield identity, request
-            if time.monotonic() >= until_s or not readable(self.socket):
+            if time.monotonic() >= until_s or not readable(socket):
                 return
 
     def send(self, identity: bytes, frames: Sequence[Buffer]) -> None:
         """Send a reply, or count it as dropped; the client will retry."""
         try:
-            if not self.offer(identity, frames):
+            if not self._transmit(identity, frames):
                 self.dropped_replies += 1
         except ConnectionError:
             self.dropped_replies += 1
@@ -125,22 +164,31 @@ class Frontend:
         for identity, several in shared.items():
             self.send(identity, multipart_frames(REPLIES, several) if len(several) > 1 else several[0])
 
-    @fault_point("client.send")
     def offer(self, identity: bytes, frames: Sequence[Buffer]) -> bool:
-        """Send a message unless the peer's queue is full; return whether it was sent.
+        """Send a notification unless the peer's queue is full; return whether it was sent.
 
         Raises
         ------
         ConnectionError
-            The peer is gone.
+            The peer is gone, or its credential was revoked.
         """
+        if not self._is_valid(split_identity(identity)[0]):
+            raise ConnectionError("the peer has lost its rights")
+        return self._transmit(identity, frames)
+
+    @fault_point("client.send")
+    def _transmit(self, identity: bytes, frames: Sequence[Buffer]) -> bool:
+        credential, route = split_identity(identity)
+        socket = self._socket_of[credential[:1]]
+        if socket not in self.sockets:
+            raise ConnectionError("the peer's port was closed")
         size_bytes = sum(map(len, frames))  # all frames are byte buffers
         unread = self.unread
         if not unread.has_room(identity, size_bytes):
             return False
-        send, last, tracker = self.socket.send, frames[-1], None
+        send, last, tracker = socket.send, frames[-1], None
         try:
-            send(identity, NOT_LAST)
+            send(route, NOT_LAST)
             for frame in frames[:-1]:
                 send(frame, NOT_LAST, copy=len(frame) < COPIED_SIZE_BYTES_MAX)
             if unread.is_due(identity, size_bytes):  # frames leave in order, so track the last
@@ -159,9 +207,29 @@ class Frontend:
         return True
 
     def close(self) -> None:
-        """Close the socket; messages still unsent after 200 ms are dropped."""
-        self.socket.close(linger=200)
-        self._context.term()
+        """Close the sockets; messages still unsent after 200 ms are dropped."""
+        self._close_tcp(linger_ms=200)
+        self.socket.context.destroy(linger=200)
+
+    def _close_tcp(self, linger_ms: int) -> None:
+        if self._tcp is not None:
+            self._tcp.context.destroy(linger=linger_ms)
+        self._tcp = self._keys = None
+        self.sockets = [self.socket]
+
+
+def _router(limits: Limits) -> zmq.Socket[bytes]:
+    """Return a socket in a context of its own: only ending the context waits until its port is free."""
+    socket: zmq.Socket[bytes] = zmq.Context().socket(zmq.ROUTER)
+    for option, value in (
+        (zmq.ROUTER_MANDATORY, 1),
+        (zmq.LINGER, 0),
+        (zmq.SNDHWM, SEND_QUEUE_MESSAGES_MAX),
+        (zmq.RCVHWM, RECEIVE_QUEUE_MESSAGES_MAX),
+        (zmq.MAXMSGSIZE, max(limits.batch_size_bytes_max, REQUESTS_SIZE_BYTES_MAX) + FRAME_SLACK_BYTES),
+    ):
+        socket.setsockopt(option, value)
+    return socket
 
 
 def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSubError]:

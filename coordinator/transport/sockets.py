@@ -52,12 +52,12 @@ def readable(socket: zmq.Socket[bytes]) -> bool:
     return int(socket.getsockopt(zmq.EVENTS)) & READABLE != 0
 
 
-def receive(socket: zmq.Socket[bytes]) -> tuple[bytes, list[Buffer]]:
-    """Return the sender and the frames of a message that has arrived; large frames are views of bytes."""
+def receive(socket: zmq.Socket[bytes]) -> tuple[bytes, list[Buffer], zmq.Frame]:
+    """Return a waiting message's routing id, its frames (large ones as views) and a frame for metadata."""
     frame = socket.recv(LAST, copy=False)
     identity = frame.bytes
     frames: list[Buffer] = []
     while frame.more:
         frame = socket.recv(LAST, copy=False)
         frames.append(frame.bytes if len(frame) < COPIED_SIZE_BYTES_MAX else frame.buffer)
-    return identity, frames
+    return identity, frames, frame

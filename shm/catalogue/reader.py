@@ -124,8 +124,8 @@ class CatalogueReader:
         """Return the bytes in each row's text id."""
         return id_ranges(self.columns, rows)[1]
 
-    def subscription_ids(self, rows: I4) -> tuple[I8, bytes]:
-        """Return the text ids of many rows at once.
+    def subscription_ids(self, rows: I4, skip_bytes: int = 0) -> tuple[I8, bytes]:
+        """Return the text ids of many rows at once, each without its first `skip_bytes`.
 
         Parameters
         ----------
@@ -138,6 +138,8 @@ class CatalogueReader:
             UTF-8; the id of ``rows[i]`` is ``text[offsets[i]:offsets[i + 1]]``.
         """
         start, sizes = id_ranges(self.columns, rows)
+        if skip_bytes:
+            start, sizes = start + skip_bytes, sizes - skip_bytes
         offsets = np.zeros(len(rows) + 1, np.int64)
         np.cumsum(sizes, out=offsets[1:])
         if offsets[-1] >= COPY_BY_SIZE_BYTES_MIN:

@@ -12,8 +12,10 @@ from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.protocol.batch import Buffer, RawBatch, decode_some
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, transpose_events
+from pubsub_cluster.protocol.batch.tenants import event_tenants, raw_with_tenants
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.statistics.selectivity import BATCHES_HELD_MAX, SAMPLE_EVENTS_MAX, EventSample
 
@@ -29,6 +31,7 @@ class _Piece(NamedTuple):
     events: list[bytes] | RawBatch
     event_count: int
     size_bytes: int
+    tenants: Sequence[int] = (0,)  # the key of each event
 
 
 class _Recent:
@@ -82,15 +85,20 @@ class PayloadSample:
         if not count:
             return 0
         picked = np.arange(count) * total // count
+        tenants = event_tenants(header)[picked]
         if header["format"] == "columns":  # picking from columns is most of the work of decoding them
             names = {column["name"] for column in header["columns"]}
             raw = decode_some(header, buffers, picked.tolist(), names, self.schema, self._limits)
-            self._keep(_Piece("columns", raw, count, sum(map(len, buffers)) * count // total))
+            if tenants.any():
+                raw = raw_with_tenants(raw, tenants)
+            self._keep(
+                _Piece("columns", raw, count, sum(map(len, buffers)) * count // total, tenants.tolist())
+            )
         else:
             offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
             bounds = zip(offsets[picked].tolist(), offsets[picked + 1].tolist(), strict=True)
             documents = [data[start:stop].tobytes() for start, stop in bounds]
-            self._keep(_Piece(header["format"], documents, count, sum(map(len, documents))))
+            self._keep(_Piece(header["format"], documents, count, sum(map(len, documents)), tenants.tolist()))
         return count
 
     def add_document(self, format: str, document: bytes) -> None:
@@ -114,22 +122,26 @@ class PayloadSample:
             if isinstance(piece.events, RawBatch):
                 self._decoded.add_all(piece.events)
             else:
-                events += self._projected(piece.format, piece.events, names)
+                events += self._projected(piece.format, piece.events, piece.tenants, names)
         reader = event_reader(EMPTY_SCHEMA, self._limits)  # the values are canonical already
         for start in range(0, len(events), EVENTS_PER_BATCH):
             self._decoded.add_all(transpose_events(events[start : start + EVENTS_PER_BATCH], reader))
         self._names = names
         return self._decoded
 
-    def _projected(self, format: str, documents: list[bytes], names: set[str]) -> Iterator[dict[str, Any]]:
+    def _projected(
+        self, format: str, documents: list[bytes], tenants: Sequence[int], names: set[str]
+    ) -> Iterator[dict[str, Any]]:
         """Yield the values of these attributes, for each valid event."""
         reader = event_reader(self.schema, self._limits)
-        for document in documents:
+        for document, tenant in zip(documents, tenants, strict=True):
             try:
                 flat = reader.flatten(decode_event(document, format))
             except EventError:
                 continue
             event = {name: values for name, values in flat.items() if name in names}
+            if TENANT_ATTRIBUTE in names:
+                event[TENANT_ATTRIBUTE] = (tenant,)
             if OTHER_TEXTS in names:
                 others = (value for name in flat if name not in names for value in flat[name])
                 event[OTHER_TEXTS] = event.get(OTHER_TEXTS, ()) + tuple(v for v in others if type(v) is str)

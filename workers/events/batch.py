@@ -23,6 +23,7 @@ from pubsub_cluster.language.schema.event_types import checked_batch
 from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.protocol.batch.tenants import raw_with_tenants
 from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
 from pubsub_cluster.workers.events.flat_batch import (
     FlatBatch,
@@ -32,6 +33,7 @@ from pubsub_cluster.workers.events.flat_batch import (
 )
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
+from pubsub_cluster.workers.events.tenants import dense_with_tenants, flat_with_tenants
 
 
 class EventBatch:
@@ -67,6 +69,7 @@ class EventBatch:
     dense: DenseColumns | None = None
     documents: tuple[Buffer, I8, str] | None = None
     fallback_count = 0
+    tenants: I8 | None = None
     _raw: RawBatch | None = None
     _rows: tuple[I4, I8] | None = None
 
@@ -135,6 +138,8 @@ class EventBatch:
             self._raw = (
                 raw_of(self.flat, self.names) if self.flat is not None else decode_payload(*self._decode)
             )
+            if self.tenants is not None:
+                self._raw = raw_with_tenants(self._raw, self.tenants)
         return self._raw
 
     def values_of(self, event_idx: int) -> FlatEvent:
@@ -144,6 +149,16 @@ class EventBatch:
         data, offsets, batch_format = self.documents
         event = decode_event(memoryview(data)[offsets[event_idx] : offsets[event_idx + 1]], batch_format)
         return flatten_event(event, self.names.schema, self.names.limits)
+
+    def set_tenants(self, keys: I8) -> None:
+        """Give each event its tenant's key as an attribute, and keep the keys as `tenants`."""
+        self.tenants, self._rows = keys, None
+        if self.flat is not None:
+            self.flat = flat_with_tenants(self.flat, self.names, keys)
+        if self.dense is not None:
+            self.dense = dense_with_tenants(self.dense, self._decode[0]["columns"], keys)
+        if self._raw is not None:
+            self._raw = raw_with_tenants(self._raw, keys)
 
     def forget_derived(self) -> None:
         """Drop what was computed from `flat`, after the scanner has refilled its arrays."""

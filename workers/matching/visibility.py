@@ -6,8 +6,10 @@ from collections.abc import Collection
 
 import numpy as np
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import event_handle_keys
+from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.matching import visible as kernels
@@ -21,6 +23,7 @@ class Visibility:
     """Filters out removed subscriptions and those outside their validity window."""
 
     def __init__(self, catalogue: CatalogueReader) -> None:
+        self.tenants = RowTenants(catalogue)
         columns = catalogue.columns
         self._row_columns = frozen(columns.handle), frozen(columns.removed_version)
         self._windows = frozen(columns.window_row), frozen(columns.window_from), frozen(columns.window_until)
@@ -50,6 +53,18 @@ class Visibility:
             if unordered:
                 rows = rows[np.argsort(event_handle_keys(offsets, self._row_columns[0][rows]))]
         return MatchResult(offsets, rows, delta_us)
+
+    def keep_tenants(self, result: MatchResult, keys: I8) -> MatchResult:
+        """Drop the matches of subscriptions whose tenant is not their event's; `keys` has one per event.
+
+        This is what separates tenants: the default tenant's subscriptions have no equality in the index.
+        """
+        offsets, rows, delta_us = result
+        is_own = self.tenants.of(rows) == keys.repeat(offsets[1:] - offsets[:-1])
+        if is_own.all():
+            return result
+        kept = np.flatnonzero(is_own)
+        return MatchResult(kept.searchsorted(offsets), rows[kept], delta_us)
 
     def warm_up(self) -> None:
         """Compile or load the kernel."""

@@ -6,6 +6,8 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.language.tenants import DEFAULT_TENANT
+
 
 class RetainerHello(msgspec.Struct, tag="retainer_hello", frozen=True):
     """Retainer: started, and waiting for `RetainerSetup`."""
@@ -46,10 +48,11 @@ class Retain(msgspec.Struct, tag="retain", frozen=True):
 
 
 class Wanted(msgspec.Struct, frozen=True):
-    """A new subscription: the version that created it, and its expression as JSON."""
+    """A new subscription: the version that created it, its expression as JSON, and its tenant."""
 
     version: int
     expression: bytes
+    tenant: str = DEFAULT_TENANT
 
 
 class Ask(msgspec.Struct, tag="ask", frozen=True):

@@ -80,7 +80,7 @@ class QueryRunner:
     def _answer(self, query: PendingQuery, item: wire.Wanted) -> bytes:
         asked = query.asked
         form = self._form(msgspec.json.decode(item.expression))
-        count, matches = self._events.matching(form, item.version, asked.now_us, asked.told_max)
+        count, matches = self._events.matching(form, item.version, asked.now_us, asked.told_max, item.tenant)
         shown: deque[bytes] = deque()
         for text in reversed(matches_as_json(matches) if query.bytes_left > 0 else ()):
             query.bytes_left -= len(text)

@@ -26,6 +26,7 @@ from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.protocol.batch import column_views, decode_payload, events_as_json
 from pubsub_cluster.workers.retained.columns import Block, block_of, joined, selected
 from pubsub_cluster.workers.retained.messages import Counts
@@ -95,7 +96,7 @@ def matches_as_json(matches: Sequence[RetainedMatch]) -> list[bytes]:
         events = events_as_json(batch.header, batch.buffers, event_idxs, batch.views)
         for event_idx, event in zip(event_idxs, events, strict=True):
             fields = {
-                "publisher": batch.publisher,
+                "publisher": unqualified(batch.publisher),
                 "batch_id": batch.batch_id,
                 "event_index": event_idx,
                 "accepted_at": batch.accepted_us,
@@ -200,11 +201,11 @@ class RetainedEvents:
         self._compact()
 
     def matching(
-        self, form: NormalForm, version: int, now_us: int, told_max: int
+        self, form: NormalForm, version: int, now_us: int, told_max: int, tenant: str = DEFAULT_TENANT
     ) -> tuple[int, list[RetainedMatch]]:
         """Return the number of matching events, and the newest `told_max` of them in acceptance order.
 
-        Only events that were accepted before `version` and are valid at `now_us` count.
+        Only the tenant's events that were accepted before `version` and are valid at `now_us` count.
         """
         self._join()
         count = 0
@@ -216,7 +217,10 @@ class RetainedEvents:
                 continue
             seen = np.array(
                 [
-                    batch.is_live and batch.version < version and batch.until_us > now_us
+                    batch.is_live
+                    and batch.version < version
+                    and batch.until_us > now_us
+                    and tenant_of(batch.publisher) == tenant
                     for batch in part.batches
                 ]
             )

@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from pubsub_cluster.language.tenants import tenant_of
+
 
 @dataclass(slots=True, eq=False)
 class Record:
@@ -109,6 +111,7 @@ class Receivers:
         self._by_number: dict[int, Receiver] = {}
         self._by_name: dict[tuple[str, str], Receiver] = {}
         self._by_owner: dict[str, list[Receiver]] = {}
+        self._by_tenant: dict[str, list[Receiver]] = {}
         self._by_identity: dict[bytes, list[Receiver]] = {}
 
     def __len__(self) -> int:
@@ -134,6 +137,10 @@ class Receivers:
         """Return an owner's receivers."""
         return self._by_owner.get(owner, ())
 
+    def of_tenant(self, tenant: str) -> Sequence[Receiver]:
+        """Return a tenant's receivers."""
+        return self._by_tenant.get(tenant, ())
+
     def connected(self) -> list[Receiver]:
         """Return the receivers that have a connection."""
         return [receiver for attached in self._by_identity.values() for receiver in attached]
@@ -142,12 +149,14 @@ class Receivers:
         """Add a receiver of a new number and a new name."""
         self._by_number[receiver.number] = receiver
         self._by_name[receiver.owner, receiver.name] = receiver
+        self._by_tenant.setdefault(tenant_of(receiver.owner), []).append(receiver)
         self._by_owner.setdefault(receiver.owner, []).append(receiver)
 
     def remove(self, receiver: Receiver) -> None:
         """Take a receiver out."""
         self.disconnect(receiver, receiver.identity)
         del self._by_number[receiver.number], self._by_name[receiver.owner, receiver.name]
+        self._by_tenant[tenant_of(receiver.owner)].remove(receiver)
         others = self._by_owner[receiver.owner]
         others.remove(receiver)
         if not others:

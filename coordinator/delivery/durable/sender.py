@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_entries import OpenRecor
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import JobResult, ReadRecords
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver
 from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.messages import Buffer, notify_frames
 
 PUSH_SIZE_BYTES_MAX = 1 << 20
@@ -175,9 +176,9 @@ def _header(
     receiver: Receiver, publisher: str, batch_id: str, events: list[dict[str, Any]]
 ) -> dict[str, Any]:
     return {
-        "owner": receiver.owner,
+        "owner": unqualified(receiver.owner),
         "durable": receiver.name,
-        "publisher": publisher,
+        "publisher": unqualified(publisher),
         "batch_id": batch_id,
         "dropped": 0,
         "events": events,

@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, Stor
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
+from pubsub_cluster.language.tenants import tenant_of, unqualified
 from pubsub_cluster.protocol.messages import WINDOW_DEFAULT, WINDOW_MAX, Buffer
 
 RECORD_SIZE_BYTES_MAX = 64 << 20
@@ -152,8 +153,10 @@ class DurableService:
         self._forgetting.setdefault(receiver.number, []).append((identity, request))
         return None
 
-    def acknowledge(self, number: Any, sequence: Any) -> None:
-        """Acknowledge up to `sequence`; ignored for a removed receiver.
+    def acknowledge(
+        self, number: Any, sequence: Any, check_owner: Callable[[str], None] | None = None
+    ) -> None:
+        """Acknowledge up to `sequence`; ignored for a removed receiver. `check_owner` may raise to refuse.
 
         Raises
         ------
@@ -162,6 +165,8 @@ class DurableService:
         """
         if type(number) is not int or type(sequence) is not int:
             raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
+        if check_owner is not None and (receiver := self.outbox.receivers.get(number)) is not None:
+            check_owner(receiver.owner)
         receiver = self.outbox.acknowledge(number, sequence)
         if receiver is not None and receiver.identity is not None:
             self._sender.wake(receiver)
@@ -171,7 +176,7 @@ class DurableService:
         if before is not None:
             self._sender.end(receiver, before, "taken_over")
         self._sender.wake(receiver)
-        names = {"owner": receiver.owner, "durable": receiver.name}
+        names = {"owner": unqualified(receiver.owner), "durable": receiver.name}
         return {**names, "number": receiver.number, "sequence": receiver.acked + 1}
 
     # ---- publications --------------------------------------------------------------------------
@@ -309,12 +314,14 @@ class DurableService:
         self._store.close()
         self.poll()
 
-    def status(self) -> dict[str, Any]:
-        """Return the status, listing the largest backlogs first."""
-        receivers = sorted(self.outbox.receivers, key=lambda one: -one.waiting_count)
+    def status(self, tenant: str | None = None) -> dict[str, Any]:
+        """Return the status of one tenant or of all, listing the largest backlogs first."""
+        chosen = self.outbox.receivers if tenant is None else self.outbox.receivers.of_tenant(tenant)
+        receivers = sorted(chosen, key=lambda one: -one.waiting_count)
         shown = [
             {
-                "owner": one.owner,
+                "tenant": tenant_of(one.owner),
+                "owner": unqualified(one.owner),
                 "name": one.name,
                 "connected": one.identity is not None,
                 "waiting": one.waiting_count,
@@ -328,7 +335,9 @@ class DurableService:
             "count": len(receivers),
             "waiting": sum(one.waiting_count for one in receivers),
             "dropped": sum(one.dropped for one in receivers),
-            "size_bytes": self.outbox.size_bytes,
+            "size_bytes": self.outbox.size_bytes
+            if tenant is None
+            else sum(one.size_bytes for one in receivers),
             "receivers": shown,
         }
 

@@ -58,6 +58,7 @@ class Broadcast:
             self.close()
             raise
         self.endpoint = endpoints[0]
+        self._last_bound = self.socket.getsockopt_string(zmq.LAST_ENDPOINT)
         self._whole: set[bytes] = set()  # whole topics with subscribers
         self._due: dict[tuple[int, int], None] = {}  # groups that are to be woken
         self.record_count = 0
@@ -108,6 +109,12 @@ class Broadcast:
         for generation, group in self._due:
             self._publish(wake_topic(self.life, generation, group), position)
         self._due.clear()
+
+    def close_tcp(self) -> None:
+        """Close the TCP port, which was bound last, and disconnect its subscribers."""
+        if self._last_bound.startswith("tcp://"):
+            self.socket.unbind(self._last_bound)
+            self._last_bound = self.endpoint
 
     def close(self) -> None:
         """Close the socket and remove the ring."""

@@ -36,7 +36,7 @@ def test_a_turn_is_over_when_the_work_has_taken_its_time_and_the_next_goes_on(
         while sum(turns) < 9:
             assert frontend.socket.poll(5_000)
             turn = 0
-            for _ in frontend.receive():
+            for _ in frontend.receive(frontend.socket):
                 turn += 1
                 now_s[0] += work_s
             turns.append(turn)

@@ -8,6 +8,7 @@ import pytest
 import zmq
 
 from pubsub_cluster.coordinator.transport.frontend import Frontend
+from pubsub_cluster.coordinator.transport.peers import LOCAL, identity_of
 from pubsub_cluster.coordinator.transport.send_backlog import FOLLOWED_SIZE_BYTES, SendBacklog
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from tests.support.clusters import wait_until
@@ -117,12 +118,12 @@ def test_sockets_that_nobody_reads_stop_at_the_bound(tmp_path: Path, size_bytes:
         sent = dict.fromkeys(slow, 0)
         for _ in range(2 * (16 << 20) // size_bytes // 4):
             for name in slow:
-                sent[name] += frontend.offer(name, [body]) * size_bytes
+                sent[name] += frontend.offer(identity_of(LOCAL, name), [body]) * size_bytes
         # The kernel's and the peers' own buffers take a little as well; there is no thread to wait for.
         assert frontend.unread.size_bytes <= 4 << 20
         assert sum(sent.values()) < 8 << 20
         for _ in range(200):
-            wait_until(lambda: frontend.offer(b"reader", [body]), "room for who reads")
+            wait_until(lambda: frontend.offer(identity_of(LOCAL, b"reader"), [body]), "room for who reads")
             assert peers[b"reader"].poll(5_000)
             peers[b"reader"].recv()
     finally:

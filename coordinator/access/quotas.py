@@ -1,0 +1,157 @@
+"""Enforces each tenant's quotas. A refused request changes nothing, and nothing stored is dropped."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Any
+
+from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.delivery.durable.receivers import Receivers
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.language.errors import QuotaError
+from pubsub_cluster.language.tenants import Scope, tenant_of, unqualified
+from pubsub_cluster.protocol.access import QUOTAS
+from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.files.change_groups import UNSUBSCRIBE, Change
+
+BACKLOG_RETRY_AFTER_S = 1.0
+
+
+@dataclass(slots=True)
+class _Ledger:
+    """The size of each of a tenant's subscriptions by handle, including staged changes."""
+
+    rollbacks: int  # of the registry, when this was read
+    sizes: dict[int, int] = field(default_factory=dict)
+    size_bytes: int = 0
+
+    def put(self, handle: int, size_bytes: int) -> None:
+        self.size_bytes += size_bytes - self.sizes.pop(handle, 0)
+        if size_bytes:
+            self.sizes[handle] = size_bytes
+
+
+class SubscriptionQuotas:
+    """The quotas ``subscriptions`` and ``bytes``. A tenant's usage is read when it is first needed."""
+
+    def __init__(self, accounts: Accounts, registry: Registry, store: ChangeLog) -> None:
+        self._accounts, self._registry, self._store = accounts, registry, store
+        self._ledgers: dict[str, _Ledger] = {}
+
+    def applies_to(self, tenant: str) -> bool:
+        """Return whether a tenant's changes must be passed to `charge`."""
+        limits = self._accounts.quotas.get(tenant, ())
+        return tenant in self._ledgers or "subscriptions" in limits or "bytes" in limits
+
+    def charge(self, tenant: str, change: Change) -> None:
+        """Count a change that is about to be staged; raise `QuotaError` if it grows beyond a quota."""
+        limits, ledger = self._accounts.quotas.get(tenant, {}), self._ledger(tenant)
+        before, after = ledger.sizes.get(change.handle, 0), _size_after(change)
+        if after and not before:
+            _check(limits, "subscriptions", len(ledger.sizes) + 1, "Unsubscribe some")
+        if after > before:
+            _check(limits, "bytes", ledger.size_bytes + after - before, "Unsubscribe some")
+        ledger.put(change.handle, after)
+
+    def usage(self, tenant: str) -> dict[str, int | None]:
+        """Return what counts against the quotas; bytes are measured only for a tenant that has one."""
+        size_bytes = self._ledger(tenant).size_bytes if self.applies_to(tenant) else None
+        return {"subscriptions": len(self._registry.live_rows(Scope(tenant))), "bytes": size_bytes}
+
+    def _ledger(self, tenant: str) -> _Ledger:
+        ledger = self._ledgers.get(tenant)
+        if ledger is None or ledger.rollbacks != self._registry.rollbacks:
+            ledger = self._ledgers[tenant] = self._read_ledger(tenant)
+        return ledger
+
+    def _read_ledger(self, tenant: str) -> _Ledger:
+        registry = self._registry
+        ledger, reader = _Ledger(registry.rollbacks), CatalogueReader.of(registry.catalogue)
+        rows = registry.live_rows(Scope(tenant)).tolist()
+        versions = [registry.row_versions.version_of(row) for row in rows]
+        expressions = self._store.expressions(versions)
+        for row, version in zip(rows, versions, strict=True):
+            name, _, live = registry.live(reader.subscription_id(row))
+            ledger.put(live.handle, _size(name, live.owner, expressions.get(version), live.metadata))
+        for change in registry.staged_changes():
+            if tenant_of(change.owner) == tenant:
+                ledger.put(change.handle, _size_after(change))
+        return ledger
+
+
+class PublishQuotas:
+    """The quotas on the event rate and on the durable backlog.
+
+    The rate is a token bucket that holds one second's events. A full bucket admits a larger batch and goes
+    into debt, so that no legal batch is refused forever.
+    """
+
+    def __init__(self, accounts: Accounts, receivers: Receivers) -> None:
+        self._accounts, self._receivers = accounts, receivers
+        self._spent: dict[str, tuple[float, float]] = {}  # events missing from the bucket, and when
+        self._events: Counter[str] = Counter()
+
+    def check(self, tenant: str, event_count: int, now_s: float) -> None:
+        """Raise `QuotaError`, with ``retry_after_s``, if the tenant may not publish these events now."""
+        limits = self._accounts.quotas.get(tenant)
+        if not limits:
+            return
+        for name, used in self._backlog(tenant).items():
+            if name in limits and used >= limits[name]:
+                remedy = "Acknowledge notifications, forget unused receivers"
+                raise _exceeded(name, used, limits[name], remedy, retry_after_s=BACKLOG_RETRY_AFTER_S)
+        if rate := limits.get("event_rate"):
+            excess = self._spent_at(tenant, rate, now_s) + min(event_count, rate) - rate
+            if excess > 0:
+                remedy = f"Retry in {excess / rate:.3f} s"
+                raise _exceeded("event_rate", None, rate, remedy, retry_after_s=excess / rate)
+
+    def charge(self, tenant: str, event_count: int, now_s: float) -> None:
+        """Count the events of an accepted publication."""
+        self._events[tenant] += event_count
+        if rate := self._accounts.quotas.get(tenant, {}).get("event_rate"):
+            self._spent[tenant] = self._spent_at(tenant, rate, now_s) + event_count, now_s
+
+    def usage(self, tenant: str) -> dict[str, int]:
+        """Return the tenant's backlog, and its accepted events since the start."""
+        return {"events": self._events[tenant], **self._backlog(tenant)}
+
+    def _spent_at(self, tenant: str, rate: int, now_s: float) -> float:
+        spent, at_s = self._spent.get(tenant, (0.0, now_s))
+        return max(0.0, spent - (now_s - at_s) * rate)
+
+    def _backlog(self, tenant: str) -> dict[str, int]:
+        receivers = self._receivers.of_tenant(tenant)
+        return {
+            "durable_backlog": sum(one.next - one.head for one in receivers),
+            "durable_bytes": sum(one.size_bytes for one in receivers),
+        }
+
+
+def _size_after(change: Change) -> int:
+    if change.operation == UNSUBSCRIBE:
+        return 0
+    return _size(change.subscription_id, change.owner, change.expression, change.metadata)
+
+
+def _size(name: str, owner: str, expression: bytes | None, metadata: bytes | None) -> int:
+    names = unqualified(name) + unqualified(owner)
+    return len(names.encode()) + len(expression or b"") + len(metadata or b"")
+
+
+def _check(limits: dict[str, int], name: str, used: int, remedy: str) -> None:
+    if used > limits.get(name, used):
+        raise _exceeded(name, used, limits[name], remedy)
+
+
+def _exceeded(name: str, used: int | None, limit: int, remedy: str, **fields: Any) -> QuotaError:
+    return QuotaError(
+        f"the tenant has reached its quota of {QUOTAS[name]}",
+        seen=used,
+        limit=limit,
+        remedy=f"{remedy}, or have the quota raised with `pubsub-cluster quota`.",
+        limit_name=name,
+        **fields,
+    )

@@ -1,0 +1,37 @@
+"""Roles, quotas, and the frames with which a local client gives up the owner's rights.
+
+Such a frame precedes the magic of every message. A login at the start would not do: after a restart ZeroMQ
+reconnects silently and sends what it has queued, which would then run with the owner's rights.
+"""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+
+TOKEN_FRAME = b"TOKEN "
+"""Followed by a token: the request has the rights of that account."""
+TENANT_FRAME = b"TENANT "
+"""Followed by a tenant's name: the owner acts in that tenant."""
+OPEN_TCP_WARNING = "the TCP port is open: anyone who reaches it has full access"
+OPEN_TCP_REMEDY = "Require keys with `pubsub-cluster account add`."
+QUOTAS = {
+    "subscriptions": "live subscriptions",
+    "bytes": "bytes in the ids, owners, expressions and metadata of live subscriptions",
+    "event_rate": "published events per second",
+    "durable_backlog": "unacknowledged durable notifications",
+    "durable_bytes": "bytes of unacknowledged durable notifications",
+}
+
+
+class Role(enum.StrEnum):
+    """What an account may do. No role includes another."""
+
+    PUBLISHER = "publisher"
+    SUBSCRIBER = "subscriber"
+    OPERATOR = "operator"
+
+
+def token_hash(token: bytes) -> str:
+    """Return what is stored of a token. Tokens are random, so they need no salt or slow hash."""
+    return hashlib.sha256(token).hexdigest()

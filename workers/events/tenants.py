@@ -1,0 +1,55 @@
+"""Adds the tenant attribute (`language.tenants`) to scanned rows and dense columns.
+
+This happens after validation, so the attribute counts against no limit and needs no place in a schema.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns
+from pubsub_cluster.workers.events.flat_batch import FlatBatch
+from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER
+
+_plans: WeakKeyDictionary[ColumnPlan, ColumnPlan] = WeakKeyDictionary()  # encoders cache by plan
+
+
+def flat_with_tenants(flat: FlatBatch, names: NameTable, keys: I8) -> FlatBatch:
+    """Return a copy with one more entry for each event."""
+    sizes = flat.event_stop - flat.event_first + 1
+    stop = sizes.cumsum()
+    first, added = stop - sizes, stop - 1
+    source = (flat.event_first - first).repeat(sizes)
+    source += np.arange(len(source))
+    number = names.numbers_of([TENANT_ATTRIBUTE])[0]
+    values = {"name": number, "kind": KIND_NUMBER, "whole": keys, "part": 0.0, "stop": 0}
+    columns: dict[str, Any] = {}
+    for field, value in values.items():
+        old = getattr(flat, field)
+        columns[field] = old.take(source, mode="clip") if len(old) else np.empty(len(source), old.dtype)
+        columns[field][added] = value
+    reserved = columns["name"] == number
+    if np.count_nonzero(reserved) > len(keys):  # the publisher supplied the attribute: overwrite it
+        for field, value in {**values, "whole": keys.repeat(sizes)[reserved]}.items():
+            columns[field][reserved] = value
+    columns = {field: frozen(column) for field, column in columns.items()}
+    return flat._replace(event_first=frozen(first), event_stop=frozen(stop), **columns)
+
+
+def dense_with_tenants(
+    dense: DenseColumns, columns: Sequence[Mapping[str, Any]], keys: I8
+) -> DenseColumns | None:
+    """Return the columns and one more; None if the publisher supplied it, so that they must be decoded."""
+    if TENANT_ATTRIBUTE in dense.plan.names:
+        return None
+    if dense.plan not in _plans:
+        _plans[dense.plan] = ColumnPlan([*columns, {"name": TENANT_ATTRIBUTE, "type": "int64"}])
+    return DenseColumns(_plans[dense.plan], [*dense.buffers, keys.tobytes()], [*dense.sizes, keys.nbytes])
