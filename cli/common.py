@@ -139,14 +139,16 @@ def data_option(command: Callable[P, R]) -> Callable[P, R]:
 
 
 def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Add ``--data``, ``--endpoint`` and ``--timeout``; the command gets `connect`."""
+    """Add ``--data``, ``--endpoint``, ``--timeout`` and the login options; the command gets `connect`."""
 
     @functools.wraps(command)
     def with_connect(
         *args: Any, data_dir: Path | None, endpoint: str | None, timeout_s: float, **options: Any
     ) -> R:
+        login = {name: options.pop(name) for name in ("credentials", "tenant")}
+
         def connect() -> Client:
-            return connect_client(data_dir, endpoint, timeout_s)
+            return connect_client(data_dir, endpoint, timeout_s, **login)
 
         return command(*args, connect=connect, **options)
 
@@ -157,10 +159,15 @@ def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
     with_options = click.option("--endpoint", help="ZeroMQ endpoint, instead of a data directory.")(
         with_options
     )
+    with_options = click.option(
+        "--credentials", type=click.Path(dir_okay=False), envvar="PUBSUB_CLUSTER_CREDENTIALS", metavar="FILE",
+        help="Output of `account add --json` [default: $PUBSUB_CLUSTER_CREDENTIALS].",
+    )(with_options)  # fmt: skip
+    with_options = click.option("--tenant", help="Act in this tenant, as the cluster's owner.")(with_options)
     return data_option(with_options)
 
 
-def connect_client(data_dir: Path | None, endpoint: str | None, timeout_s: float) -> Client:
+def connect_client(data_dir: Path | None, endpoint: str | None, timeout_s: float, **login: Any) -> Client:
     """Return a client of the cluster on `data_dir` (or the default one).
 
     Raises
@@ -171,9 +178,9 @@ def connect_client(data_dir: Path | None, endpoint: str | None, timeout_s: float
     from pubsub_cluster.client import Client
 
     if endpoint is not None:
-        return Client(endpoint=endpoint, timeout_s=timeout_s)
+        return Client(endpoint=endpoint, timeout_s=timeout_s, wait_for_quota=True, **login)
     check_running(data_dir)
-    return Client(data_dir=resolve_data_dir(data_dir), timeout_s=timeout_s)
+    return Client(data_dir=resolve_data_dir(data_dir), timeout_s=timeout_s, wait_for_quota=True, **login)
 
 
 def resolve_data_dir(data_dir: Path | None) -> Path:

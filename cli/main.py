@@ -34,6 +34,8 @@ COMMANDS: dict[str, str] = {
     "explain": "pubsub_cluster.cli.rules.explain:explain",
     "schema": "pubsub_cluster.cli.cluster.schema:schema",
     "resize": "pubsub_cluster.cli.cluster.resize:resize",
+    "account": "pubsub_cluster.cli.cluster.accounts:account",
+    "quota": "pubsub_cluster.cli.cluster.accounts:quota",
     "backup": "pubsub_cluster.cli.cluster.backup:backup",
     "restore": "pubsub_cluster.cli.cluster.backup:restore",
     "verify": "pubsub_cluster.cli.cluster.backup:verify",

@@ -98,8 +98,8 @@ class ClusterConfig:
     partitions : int
         Number of index partitions to distribute among the shards.
     listen : str or None
-        Additional client endpoint, ``tcp://host:port``. The next port is used for multicast. There is no
-        authentication, so use it only on trusted networks.
+        Additional client endpoint, ``tcp://host:port``. From the first account on it requires a key. Before
+        that it is open to anyone, and the next port is used for multicast.
     engine : str
         Matching engine: `layout`, or the name of an algorithm from the papers, for comparisons. Those hold at
         most 100,000 subscriptions, may support only part of the language, and do not support tuning or

@@ -443,7 +443,8 @@ class Coordinator:
                 self.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(self.resources, self.registry.schema))
             case Op.SAMPLE:
-                return Reply({"schema": self.registry.schema.to_json()}, [self.publishing.recent.encoded()])
+                recent = self.publishing.recent[who.scope.tenant]
+                return Reply({"schema": self.registry.schema.to_json()}, [recent.encoded()])
             case Op.STATUS:
                 return Reply(self._status_for(who))
             case Op.WHOAMI:

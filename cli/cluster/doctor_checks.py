@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 from pubsub_cluster.cli.common import is_running
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.system.cpus import cpu_quota, pinnable_cpus, usable_cpu_count
 
 if TYPE_CHECKING:
@@ -84,6 +85,8 @@ def examine(read_config: Callable[[], ClusterConfig]) -> list[Finding]:
     data_dir = check_data_dir(config.data_dir)
     findings += [check_shared_memory(config), check_cpus(config), check_pinning(), check_kernel_cache()]
     findings += [data_dir, check_open_files(), check_demo(), check_java(), check_child_processes()]
+    if data_dir.state != MISSING:
+        findings += check_access(config)
     if data_dir.state == OK:  # a running cluster holds the ports and is changing the files
         findings.append(check_stored_data(config))
         if config.listen is not None:
@@ -244,6 +247,25 @@ def check_stored_data(config: ClusterConfig) -> Finding:
     except PubSubError as error:
         return _refusal("stored data", error)
     return Finding("stored data", OK, "this version can open it" if file.path.exists() else "none yet")
+
+
+def check_access(config: ClusterConfig) -> list[Finding]:
+    """Check the accounts, and whether the configured or running cluster's TCP port requires keys."""
+    import orjson
+
+    from pubsub_cluster.coordinator.access.accounts import Accounts
+    from pubsub_cluster.coordinator.resources import FACTS_FILE
+
+    try:
+        if Accounts(config.data_dir).server_key is not None:
+            return [Finding("access", OK, "TCP clients need a key")]
+    except PubSubError as error:
+        return [_refusal("access", error)]
+    try:
+        listen = config.listen or orjson.loads((config.data_dir / FACTS_FILE).read_bytes()).get("listen")
+    except (OSError, ValueError):
+        return []
+    return [Finding("access", WARNING, f"{OPEN_TCP_WARNING} ({listen})", OPEN_TCP_REMEDY)] if listen else []
 
 
 def check_ports(endpoint: str) -> Finding:

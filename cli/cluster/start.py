@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
+from pubsub_cluster.cli.cluster.status_summary import open_port_warning
 from pubsub_cluster.cli.common import data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
@@ -68,7 +69,7 @@ LOG_TAIL_LINES = 8
 @click.option(
     "--listen",
     metavar="tcp://HOST:PORT",
-    help="Also accept clients on this port and the next; for trusted networks only.",
+    help="Also accept clients on this port. It is open to anyone until `account add`.",
 )
 @click.option(
     "--durability",
@@ -251,6 +252,8 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
     from pubsub_cluster.protocol.paths import client_endpoint
 
     endpoint = client_endpoint(config.data_dir)
+    if not logs_json() and (warning := open_port_warning(status)):
+        note("\n".join(warning))
     pids = process_ids(status)
     if as_json:
         emit_json(

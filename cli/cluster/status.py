@@ -40,6 +40,8 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
         from pubsub_cluster.cli.output.prometheus import exposition
 
         click.echo(exposition(found), nl=False)
+    elif "workers" not in found:  # a named tenant sees only its own figures
+        emit_json(found) if as_json else click.echo(page(found))
     elif as_json:
         emit_json({**found, "health": health(found)._asdict()})
     elif show_all:

@@ -6,6 +6,7 @@ from datetime import timedelta
 from typing import Any, NamedTuple
 
 from pubsub_cluster.cli.output.render import counted, fields, printable, shorten, size, table, terminal_width
+from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 
 LINES_MAX = 23  # leaves a 24-line terminal one for the prompt
 WORKER_HEADERS = ("worker", "pid", "shard", "state", "events", "restarts")
@@ -48,7 +49,14 @@ def headline(status: dict[str, Any]) -> list[str]:
     workers = status["workers"]
     ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"
     first = f"{verdict.upper()}  {ready}, up {timedelta(seconds=int(status['uptime_s']))}"
-    return [first, *(f"  ! {printable(problem)}" for problem in problems)]
+    return [first, *open_port_warning(status), *(f"  ! {printable(problem)}" for problem in problems)]
+
+
+def open_port_warning(status: dict[str, Any]) -> list[str]:
+    """Return the lines that warn of a TCP port without keys, if there is one."""
+    if status.get("access", {}).get("tcp") != "open":
+        return []
+    return [f"WARNING  {OPEN_TCP_WARNING}.", f"         {OPEN_TCP_REMEDY}"]
 
 
 def summary(status: dict[str, Any]) -> str:

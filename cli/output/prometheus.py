@@ -45,6 +45,7 @@ METRICS = (
     Metric("batches_open", "Batches in flight", ("batches_open",)),
     Metric("chunks_free", "Free batch buffers; at 0 publishers get backpressure", ("chunks_free",)),
     Metric("fallback_events_total", "Events that the compiled scanner left to Python", ("fallback_events",)),
+    Metric("denied_total", "Requests and connections denied for lack of rights", ("access", "denied")),
     Metric("listeners", "Connected listeners", ("listeners",)),
     *(
         Metric(f"{name}_total", text, ("counters", name))

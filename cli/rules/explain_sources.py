@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from pubsub_cluster.cli.output.progress import Progress
+from pubsub_cluster.language.errors import ForbiddenError
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -187,7 +188,10 @@ class ClusterSource:
 
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield id and expression of every subscription, with a progress line."""
-        total = self._client.status().get("subscriptions")
+        try:
+            total = self._client.status().get("subscriptions")
+        except ForbiddenError:  # only operators get the status
+            total = None
         with Progress("Searching", total if isinstance(total, int) else None, "subscriptions") as bar:
             for number, listed in enumerate(self._client.subscriptions(), start=1):
                 yield listed.id, self._expression(listed.expression)

@@ -22,7 +22,7 @@ class AccountCalls:
     _session: Session
 
     async def whoami(self) -> dict[str, Any]:
-        """Return this client's ``account`` (None without credentials), ``tenant``, ``owner`` and ``roles``."""
+        """Return the ``account`` (None without credentials), ``tenant``, ``owner`` and ``roles``."""
         return dict((await self._session.ask(Op.WHOAMI, {})).header["result"])
 
     async def account_add(

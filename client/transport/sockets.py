@@ -138,7 +138,7 @@ class Transport:
         return AuthenticationError(
             "the cluster does not accept this key" if self._login.options else "the cluster requires a key",
             seen=self._endpoint,
-            remedy="Give the credentials that `pubsub-cluster account add --json` prints (--credentials FILE).",
+            remedy="Give the output of `pubsub-cluster account add --json` (--credentials FILE).",
         )
 
     def _close(self, socket: zmq.Socket[bytes]) -> None:

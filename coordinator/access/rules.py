@@ -81,6 +81,7 @@ RULES: dict[str, Rule] = {
     Op.DESCRIBE: _READER,
     Op.LIST: _READER,
     Op.STATS: _READER,
+    Op.SAMPLE: _READER,
     Op.STATUS: _OPERATOR,
     "listen unmatched": _OPERATOR._replace(is_logged=True),
     "unlisten unmatched": _OPERATOR,

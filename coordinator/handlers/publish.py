@@ -9,6 +9,7 @@ Reading order: `submit`, `place_waiting`, `done`.
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -57,7 +58,7 @@ class PublishHandler:
     def __post_init__(self) -> None:
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
-        self.recent = RecentEvents()
+        self.recent: dict[str, RecentEvents] = defaultdict(RecentEvents)  # by tenant
         self._accepted_s = -math.inf
 
     @property
@@ -152,8 +153,8 @@ class PublishHandler:
             good = [publication for publication, reply in answered if reply.error is None]
             self.retained.done(batch_no, (batch.version, batch.now_us), good)
         for publication, reply in answered:
-            if reply.error is None and self.recent.is_due:
-                self.recent.add(publication.form.batch, publication.buffers)
+            if reply.error is None and (recent := self.recent[publication.tenant]).is_due:
+                recent.add(publication.form.batch, publication.buffers, len(self.recent))
         self.release_chunk(batch)
 
     def refused(self, batch_no: int, error: PubSubError) -> None:

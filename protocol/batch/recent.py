@@ -24,6 +24,8 @@ EVENTS_PER_BATCH = 250
 CPU_SHARE = 0.002
 """Time spent on refreshing a full sample, averaged over `BURST_S`."""
 BURST_S = 5.0
+FULL_SAMPLES_MAX = 64
+"""With more tenants than this, each gets a smaller sample."""
 _PICKED_COLUMNS_MAX = 128  # picking costs several array operations per column
 
 
@@ -41,30 +43,31 @@ class RecentEvents:
         """Whether the time budget allows a call of `add`."""
         return time.monotonic() >= self._due_s
 
-    def add(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> None:
-        """Keep randomly chosen events of a checked payload, and drop the oldest."""
+    def add(self, header: Mapping[str, Any], buffers: Sequence[Buffer], tenant_count: int = 1) -> None:
+        """Keep randomly chosen events of a checked payload, and drop the oldest. Tenants share the budgets."""
+        bytes_max = SAMPLE_BYTES_MAX * FULL_SAMPLES_MAX // max(tenant_count, FULL_SAMPLES_MAX)
         started_s, payload = time.thread_time(), Payload(dict(header), list(buffers), {})
         total = header["event_count"]
-        fitting = total * (SAMPLE_BYTES_MAX // 2) // max(payload.size_bytes, 1)
+        fitting = total * (bytes_max // 2) // max(payload.size_bytes, 1)
         count = min(total, fitting, max(EVENTS_PER_BATCH, SAMPLE_EVENTS - self._event_count))
         if not count:
             return
         piece = msgspec.msgpack.encode((payload if count == total else _subset(payload, count))[:2])
-        if len(piece) <= SAMPLE_BYTES_MAX:
-            self._keep(count, piece)
-        if self._is_full or len(piece) > SAMPLE_BYTES_MAX:
-            pause_s = (time.thread_time() - started_s) / CPU_SHARE
+        if len(piece) <= bytes_max:
+            self._keep(count, piece, bytes_max)
+        if self._is_full or len(piece) > bytes_max:
+            pause_s = (time.thread_time() - started_s) * tenant_count / CPU_SHARE
             self._due_s = max(self._due_s, time.monotonic() - BURST_S) + pause_s
 
     def encoded(self) -> bytes:
         """Return the sample for `decode_sample`, newest batch first."""
         return msgspec.msgpack.encode([msgspec.Raw(piece) for _, piece in reversed(self._pieces)])
 
-    def _keep(self, count: int, piece: bytes) -> None:
+    def _keep(self, count: int, piece: bytes, bytes_max: int) -> None:
         self._pieces.append((count, piece))
         self._event_count += count
         self._size_bytes += len(piece)
-        while self._size_bytes > SAMPLE_BYTES_MAX or self._event_count - self._pieces[0][0] >= SAMPLE_EVENTS:
+        while self._size_bytes > bytes_max or self._event_count - self._pieces[0][0] >= SAMPLE_EVENTS:
             count, piece = self._pieces.popleft()
             self._event_count -= count
             self._size_bytes -= len(piece)

@@ -1,0 +1,132 @@
+"""Account files, credentials, the rate quota and the audit log, without a cluster."""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import CallerError, Client, ForbiddenError, QuotaError, StoreError
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.client.credentials import new_secrets
+from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, SERVER_KEY_FILE
+from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.access.audit import DENIALS_PER_INTERVAL_MAX, AuditLog
+from pubsub_cluster.coordinator.access.control import AccessControl
+from pubsub_cluster.coordinator.access.quotas import PublishQuotas
+from pubsub_cluster.coordinator.access.rules import Principal, authorise
+from pubsub_cluster.coordinator.delivery.durable.receivers import Receivers
+from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
+
+
+def addition(name="ann", **settings):
+    return {
+        "action": "add",
+        "name": name,
+        "settings": {"roles": ["publisher"], **new_secrets()[0], **settings},
+    }
+
+
+def test_commands_work_before_the_first_start_and_store_no_secret(tmp_data_dir):
+    def run(line):
+        result = CliRunner().invoke(cli, [*line.split(), "--data", str(tmp_data_dir), "--json"])
+        assert result.exit_code == 0, result.output
+        return json.loads(result.stdout)
+
+    first = run("account add ann --tenant acme --role subscriber --role publisher --owner ann")
+    second = run("account rotate ann")
+    assert {name for name in first if first[name] != second[name]} == {"public_key", "secret_key", "token"}
+    assert run("account list")[0]["roles"] == ["publisher", "subscriber"]
+    for path in tmp_data_dir.iterdir():
+        assert second["token"] not in path.read_text() and second["secret_key"] not in path.read_text()
+        assert path.stat().st_mode & 0o077 == 0
+    run("quota acme --bytes 9 --event-rate 5")
+    run("quota acme --bytes none")
+    assert Accounts(tmp_data_dir).quotas == {"acme": {"event_rate": 5}}
+    run("account revoke ann")
+    assert run("account list") == []
+    assert not AccessControl(Accounts(tmp_data_dir)).is_valid(OPEN_TCP)
+
+
+def test_a_resent_addition_succeeds_and_a_second_one_does_not(tmp_path):
+    request = addition()
+    assert Accounts(tmp_path).answer(request) == Accounts(tmp_path).answer(request)
+    with pytest.raises(CallerError, match="exists"):
+        Accounts(tmp_path).answer(addition())
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"name": "a b"},
+        {"tenant": "a/b"},
+        {"tenant": "a\n"},
+        {"roles": []},
+        {"roles": ["root"]},
+        {"owner": ""},
+    ],
+)
+def test_an_invalid_account_changes_nothing(tmp_path, wrong):
+    with pytest.raises(CallerError):
+        Accounts(tmp_path).answer(addition(**wrong))
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("name", [ACCOUNTS_FILE, SERVER_KEY_FILE])
+@pytest.mark.parametrize("contents", [None, b"", b"\xff{", b'{"format": 2}'])
+def test_a_lost_or_damaged_file_never_opens_the_port(tmp_path, name, contents):
+    Accounts(tmp_path).answer(addition())
+    (tmp_path / name).unlink() if contents is None else (tmp_path / name).write_bytes(contents)
+    if (name, contents) == (ACCOUNTS_FILE, None):
+        assert not AccessControl(Accounts(tmp_path)).is_valid(OPEN_TCP)
+    else:
+        with pytest.raises(StoreError, match=name):
+            Accounts(tmp_path)
+
+
+def test_a_temporary_token_survives_a_restart_and_expires(tmp_path, monkeypatch):
+    until_s = time.time() + 1_000
+    request = addition(public_key=None, expires_at=until_s)
+    Accounts(tmp_path).answer(request)
+    access, token = AccessControl(Accounts(tmp_path)), TOKEN + request["settings"]["token_hash"].encode()
+    assert access.is_valid(token) and access.is_valid(OPEN_TCP)
+    monkeypatch.setattr(time, "time", lambda: until_s)
+    assert not access.is_valid(token)
+
+
+def test_a_request_without_a_rule_is_denied():
+    with pytest.raises(ForbiddenError):
+        authorise(Principal("has-every-role"), "new_request")
+
+
+@pytest.mark.parametrize("contents", [b"", b"[]", b"{}", b'{"token": null}', b"\xff"])
+def test_bad_credentials_do_not_fall_back_to_the_owners_rights(tmp_data_dir, tmp_path, contents):
+    (tmp_path / "key.json").write_bytes(contents)
+    with pytest.raises(CallerError, match="credentials"):
+        Client(tmp_data_dir, credentials=tmp_path / "key.json")
+
+
+def test_the_rate_quota_admits_a_large_batch_and_names_the_delay(tmp_path):
+    accounts = Accounts(tmp_path)
+    accounts.quotas["acme"] = {"event_rate": 100}
+    quotas = PublishQuotas(accounts, Receivers())
+    quotas.check("acme", 300, 0.0)
+    quotas.charge("acme", 300, 0.0)
+    with pytest.raises(QuotaError) as refused:
+        quotas.check("acme", 50, 1.0)
+    assert refused.value.fields == {"limit_name": "event_rate", "retry_after_s": 1.5}
+    quotas.check("other", 50, 1.0)
+    quotas.check("acme", 50, 2.5)
+
+
+def test_a_flood_of_denials_is_counted_in_few_lines(caplog):
+    audit = AuditLog()
+    with caplog.at_level(logging.INFO):
+        for number in range(1_000):
+            audit.denied(f"client {number % 500}", "stop", "no role")
+        audit.tick(0.0)
+    assert len(caplog.records) == 2 * DENIALS_PER_INTERVAL_MAX + 1
+    assert sum(record.fields["count"] for record in caplog.records) == 1_000
