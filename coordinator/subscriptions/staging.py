@@ -399,13 +399,13 @@ class Staging:
         window = window_given(body.get("valid_from"), body.get("valid_until"))
         metadata = encode_metadata(body.get("metadata"), self.limits)
         form, expression = self._form(body)
-        form = owned_form(form, owner)
+        stored = owned_form(form, owner)
         change = Change(
             self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata
         )
-        reserved = self._reserve(change, form)
+        reserved = self._reserve(change, stored)
         self.next_handle += 1
-        self._stage(change, form, reserved)
+        self._stage(change, stored, reserved)
         return change, self.answer_of(change, form)
 
     def update(self, item: Any) -> tuple[Change, Answer]:
@@ -419,7 +419,7 @@ class Staging:
         if "metadata" in body:
             metadata = encode_metadata(body["metadata"], self.limits)
         form, expression = self._form(body)
-        form = owned_form(form, live.owner)
+        stored = owned_form(form, live.owner)
         change = Change(
             self.next_version,
             UPDATE,
@@ -430,8 +430,8 @@ class Staging:
             *window,
             metadata,
         )
-        reserved = self._reserve(change, form)
-        self._stage(change, form, reserved)
+        reserved = self._reserve(change, stored)
+        self._stage(change, stored, reserved)
         return change, self.answer_of(change, form)
 
     def unsubscribe(self, subscription_id: Any) -> tuple[Change, Answer]:

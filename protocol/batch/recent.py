@@ -44,7 +44,7 @@ class RecentEvents:
         return time.monotonic() >= self._due_s
 
     def add(self, header: Mapping[str, Any], buffers: Sequence[Buffer], tenant_count: int = 1) -> None:
-        """Keep randomly chosen events of a checked payload, and drop the oldest. Tenants share the budgets."""
+        """Keep randomly chosen events of a checked payload, and drop the oldest. Tenants share budgets."""
         bytes_max = SAMPLE_BYTES_MAX * FULL_SAMPLES_MAX // max(tenant_count, FULL_SAMPLES_MAX)
         started_s, payload = time.thread_time(), Payload(dict(header), list(buffers), {})
         total = header["event_count"]

@@ -333,7 +333,7 @@ def test_publish_quotas_refuse_only_their_tenant(cluster, login, owner):
 @pytest.mark.timeout(400)
 def test_from_an_open_port_through_a_crash_and_a_restore(tmp_path, monkeypatch, capfd):
     monkeypatch.setattr(session, "SILENCE_S", 1.0)
-    monkeypatch.setenv("PUBSUB_CLUSTER_LOG", "info")
+    monkeypatch.setenv("PUBSUB_CLUSTER_LOG_LEVEL", "info")
     with new_cluster() as cluster, contextlib.ExitStack() as stack:
         endpoint = cluster.config.listen
 
