@@ -25,7 +25,7 @@ from pubsub_cluster.benchmarks.record import ROOT, Figure, range_of, write
 from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, from_text, read_events
 from pubsub_cluster.benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
 from pubsub_cluster.embedded import Engine
-from pubsub_cluster.language.expression import And, Expression, Not, Operator, Or
+from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.readers import BadLine, Reader, parse_line
 from pubsub_cluster.sigma_rules.detection.detector import Detector
@@ -98,6 +98,8 @@ def _varied(expression: Expression, draw: random.Random) -> Expression:
         return Not(_varied(expression.child, draw))
     if isinstance(expression, And | Or):
         return type(expression)(tuple(_varied(child, draw) for child in expression.children))
+    if not isinstance(expression, Atom):
+        return expression
     if expression.operator not in _VARIED or expression.attribute in GATE or expression.other is not None:
         return expression
     if isinstance(expression.value, tuple):

@@ -60,7 +60,7 @@ def test_cluster_and_retained_events(expected):
         for vector in VECTORS:
             made = client.subscribe(vector["expr"], id=vector["id"], retained=len(EVENTS))
             wanted = [event for event, ids in zip(EVENTS, expected, strict=True) if vector["id"] in ids]
-            assert [each.event for each in made.retained.events] == wanted, vector["id"]
+            assert [each["event"] for each in made.retained.events] == wanted, vector["id"]
         client.unsubscribe("gone")
         for _ in ("delta", "compacted layout"):
             matches = client.publish(EVENTS, ids=True)

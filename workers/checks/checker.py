@@ -76,7 +76,7 @@ class Checker:
                 raise self._too_expensive(int(rows[done - 1]))
         if verdict.min() == op.UNDECIDED:
             self._decide_rest(batch, candidates, rows)
-        return (verdict == op.HOLDS).nonzero()[0]
+        return np.flatnonzero(verdict == op.HOLDS)
 
     def warm_up(self, batch: EventBatch) -> None:
         """Compile or load the kernel."""
