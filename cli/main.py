@@ -32,6 +32,7 @@ COMMANDS: dict[str, str] = {
     "forget": "pubsub_cluster.cli.data.listen:forget",
     "match": "pubsub_cluster.cli.rules.match:match",
     "explain": "pubsub_cluster.cli.rules.explain:explain",
+    "check": "pubsub_cluster.cli.rules.check:check",
     "schema": "pubsub_cluster.cli.cluster.schema:schema",
     "resize": "pubsub_cluster.cli.cluster.resize:resize",
     "account": "pubsub_cluster.cli.cluster.accounts:account",

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster import Attribute, Cluster, Engine, Schema, client
+from pubsub_cluster import Attribute, Cluster, Engine, Finding, Preview, Schema, client
 from pubsub_cluster.cli.reference import write_or_check
 from pubsub_cluster.language.limits import Limits
 
@@ -23,6 +23,8 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     client.Client: None,
     client.Matches: None,
     client.Subscription: (),
+    Preview: ("match_rate", "to_json"),
+    Finding: (),
     client.Notification: (),
     client.Pending: ("done", "result"),
     client.Listener: ("close",),

@@ -1,7 +1,7 @@
 """The asyncio client.
 
 It shares its calls with `Client`. The event loop watches the socket's descriptor, reads incoming messages and
-wakes the waiting tasks. No threads are used, and many tasks may share one client.
+wakes the waiting tasks. Only `preview` uses a thread, and many tasks may share one client.
 """
 
 from __future__ import annotations
@@ -221,6 +221,9 @@ class AsyncClient(Calls):
     async def close(self) -> None:
         """Close the connection, as `Client.close`."""
         self._session.close()
+
+    async def _compute(self, work: Callable[[], Any]) -> Any:
+        return await asyncio.to_thread(work)
 
     async def publish_soon(
         self,

@@ -120,6 +120,8 @@ class Client:
     subscribe = _blocking(Calls.subscribe)
     subscribe_many = _blocking(Calls.subscribe_many)
     subscribe_stream = _iterating(Calls.subscribe_stream)
+    preview = _blocking(Calls.preview)
+    sample = _blocking(Calls.sample)
     update = _blocking(Calls.update)
     update_many = _blocking(Calls.update_many)
     unsubscribe = _blocking(Calls.unsubscribe)

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Attribute, Schema
     from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point
     from pubsub_cluster.language.user_warnings import PubSubWarning, RefusedEventWarning, SubscriptionWarning
+    from pubsub_cluster.preview.report import Preview
     from pubsub_cluster.readers import read_batches, read_events, read_subscriptions
 
 __all__ = [
@@ -65,6 +66,7 @@ __all__ = [
     "Notification",
     "Pending",
     "PoisonBatchError",
+    "Preview",
     "ProtocolError",
     "PubSubError",
     "PubSubWarning",
@@ -111,6 +113,7 @@ _HOMES = {
     "Notification": "client",
     "Pending": "client",
     "PoisonBatchError": "language.errors",
+    "Preview": "preview.report",
     "ProtocolError": "language.errors",
     "PubSubError": "language.errors",
     "PubSubWarning": "language.user_warnings",

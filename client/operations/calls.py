@@ -27,6 +27,7 @@ from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity
 from pubsub_cluster.client.matches import Matches, matches_from_reply
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
+from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.reporting import report_refused
 from pubsub_cluster.client.session import Session, ask_in_order
@@ -43,7 +44,7 @@ AnswerName: TypeAlias = Literal["handles", "counts", "none"]
 _Pending = TypeVar("_Pending")
 
 
-class Calls(AccountCalls, AdminCalls, SchemaCalls):
+class Calls(AccountCalls, AdminCalls, PreviewCalls, SchemaCalls):
     """The calls shared by `Client` and `AsyncClient`."""
 
     def __init__(self, session: Session, publisher: str | None) -> None:

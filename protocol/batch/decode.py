@@ -14,13 +14,14 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.language.documents import DECODERS, repair_json
+from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.raw_batch import RawBatch, event_values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.decode_columns import decode_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, decode_rows
-from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
 
 
@@ -92,6 +93,19 @@ def exact_values(
     offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
     documents = (data[offsets[at] : offsets[at + 1]] for at in event_idxs)
     return (reader.flatten(decode_event(document, header["format"])) for document in documents)
+def flat_events(payload: Payload, schema: Schema, limits: Limits) -> Iterator[FlatEvent | EventError]:
+    """Yield each event's canonical values or its error. Documents are decoded lazily, for time limits."""
+    header, buffers, _ = payload
+    if header["format"] == "columns":
+        raw = decode_payload(header, buffers, schema, limits)
+        yield from (raw.refused.get(at) or event_values(raw, at) for at in range(raw.event_count))
+        return
+    reader, data = event_reader(schema, limits), memoryview(buffers[1])
+    for start, stop in pairwise(np.frombuffer(buffers[0], "<i8").tolist()):
+        try:
+            yield reader.flatten(decode_event(data[start:stop], header["format"]))
+        except EventError as error:
+            yield error
 
 
 def event_as_json(header: Mapping[str, Any], buffers: Sequence[Buffer], event_idx: int) -> bytes:

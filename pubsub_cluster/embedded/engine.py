@@ -13,7 +13,14 @@ import orjson
 
 from pubsub_cluster.client.batches.splitting import is_splittable, joined_matches, split_batch
 from pubsub_cluster.client.catalogue import Listed
-from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity, subscription_from
+from pubsub_cluster.client.changes import (
+    KEEP,
+    Keep,
+    Subscription,
+    Validity,
+    expression_json,
+    subscription_from,
+)
 from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.client.reporting import report_findings, report_refused
 from pubsub_cluster.coordinator.storage.clock import Clock
@@ -38,9 +45,11 @@ from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.timestamps import validity_us
-from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
+from pubsub_cluster.preview.report import Preview
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, event_values
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.recent import decode_sample
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
 
 PRIVATE_ROWS_MAX = 1 << 20
@@ -58,7 +67,7 @@ class Engine:
     injected_clock : bool
         Judge validity by the ``at`` of each `match` and `publish` instead of the system's clock.
     sampling : bool
-        Keep a sample of the events, to fit the index to them.
+        Keep a sample of the events, to fit the index to them and for `preview`.
     """
 
     def __init__(
@@ -256,6 +265,20 @@ class Engine:
                 self._table.registry.version,
                 table.ids.take(rows).tolist() if ids else None,
             )
+
+    def preview(
+        self, expression: Any, events: Any = None, *, examples: int = 3, time_limit_s: float = 5.0
+    ) -> Preview:
+        """Report how a subscription would behave on `events`, or on recent ones; see `Client.preview`."""
+        from pubsub_cluster.preview.run import preview  # loads the tuner's cost model
+
+        schema, limits = self._table.schema, self._table.limits
+        if events is None:
+            with self._lock:
+                payloads = iter(decode_sample(self._matcher.recent.encoded()))
+        else:
+            payloads = split_batch(events, limits.batch_size_bytes_max, limits.events_per_batch_max)
+        return preview(expression_json(expression), payloads, schema, limits, examples, time_limit_s)
 
     def explain(self, id: str, event: Event, *, at: int | None = None) -> Explanation:
         """Return why a subscription matches an event or does not, now or at the time `at`.

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
-from itertools import pairwise
+from collections.abc import Mapping
 from typing import NamedTuple
 
 import numpy as np
@@ -12,10 +11,10 @@ import numpy as np
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.events import FlatEvent, event_reader
+from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.reference.naive import Test, compile_expression
-from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
-from pubsub_cluster.protocol.batch.decode_rows import decode_event
+from pubsub_cluster.protocol.batch import Payload
+from pubsub_cluster.protocol.batch.decode import flat_events
 
 SUBSCRIPTIONS_MAX = 1_000
 BATCH_SIZE_BYTES_MAX = 1 << 20
@@ -60,7 +59,7 @@ class Interpreter:
         offsets = [0]
         rows: list[int] = []
         refused: dict[int, EventError] = {}
-        for event_idx, event in enumerate(self._events(payload)):
+        for event_idx, event in enumerate(flat_events(payload, table.schema, table.limits)):
             if isinstance(event, EventError):
                 event.fields["event_index"] = event_idx
                 refused[event_idx] = event
@@ -75,20 +74,6 @@ class Interpreter:
 
             raise too_many_matches(len(rows), table.limits.matches_per_batch_max)
         return MatchedRows(np.array(offsets, np.int64), np.array(rows, np.int32), refused)
-
-    def _events(self, payload: Payload) -> Iterator[FlatEvent | EventError]:
-        """Decode documents one at a time, so that the time limit covers decoding too."""
-        (header, buffers, _), table = payload, self._table
-        if header["format"] == "columns":
-            raw = decode_payload(header, buffers, table.schema, table.limits)
-            yield from (raw.refused.get(at) or event_values(raw, at) for at in range(raw.event_count))
-            return
-        reader, data = event_reader(table.schema, table.limits), memoryview(buffers[1])
-        for start, stop in pairwise(np.frombuffer(buffers[0], "<i8").tolist()):
-            try:
-                yield reader.flatten(decode_event(data[start:stop], header["format"]))
-            except EventError as error:
-                yield error
 
     def _holding(self, event: FlatEvent, deadline_s: float) -> list[int] | None:
         """Return the rows whose expressions hold; None if the event is too large or the time is up."""

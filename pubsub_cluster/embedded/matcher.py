@@ -11,6 +11,7 @@ from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class Matcher:
         self._table = table
         self._sampling = sampling
         self._sample = PayloadSample(table.schema, table.limits)
+        self.recent = RecentEvents()
         self._calls_to_skip = 0
         self._document_bytes_max = table.limits.batch_size_bytes_max - 16  # a batch of one has two offsets
         self._interpreter = Interpreter(table)
@@ -69,6 +71,8 @@ class Matcher:
         """Match a checked payload."""
         if self._is_sample_due():
             self._sample.add(payload.header, payload.buffers)
+        if self._sampling and self.recent.is_due:
+            self.recent.add(payload.header, payload.buffers)
         if self._index is None and keeps_interpreting(self._interpreter.spent_s):
             found = self._interpreter.match(payload, now_us)
             if found is not None:
@@ -88,6 +92,8 @@ class Matcher:
                     return self._index.match_document(format, document, now_us)
                 if self._is_sample_due():
                     self._sample.add_document(format, document)
+                    if self.recent.is_due:
+                        self.recent.add(*payload_from_documents(format, [document])[:2])
                 return self._index.match_document_timed(format, document, now_us, self._calls_to_skip + 1)
             except BaseException as error:
                 self._recover_from(error)

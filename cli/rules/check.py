@@ -1,0 +1,165 @@
+"""``check``: lint subscriptions and try them on events, without subscribing."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from pubsub_cluster.cli.common import (
+    EXIT_ERROR,
+    cluster_options,
+    emit_json,
+    is_running,
+    json_option,
+    note,
+    parse_expression,
+    resolve_data_dir,
+)
+from pubsub_cluster.cli.inputs import (
+    event_options,
+    options_for,
+    print_bad,
+    print_note,
+    schema_in,
+    schema_option,
+)
+from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+
+if TYPE_CHECKING:
+    from pubsub_cluster.client import Client
+    from pubsub_cluster.language.schema import Schema
+    from pubsub_cluster.preview.report import Preview
+    from pubsub_cluster.preview.run import Candidate
+    from pubsub_cluster.protocol.batch import Payload
+    from pubsub_cluster.readers import BadLine, Reader, ReadOptions
+
+# A mistyped file name would otherwise parse as a Boolean attribute.
+_FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|parquet|gz|zst|zip|ya?ml)|[\w.~-]*/[\w./-]*")
+
+
+@click.command()
+@click.argument("subject", metavar="EXPRESSION|FILE")
+@click.option("--events", multiple=True, metavar="FILE", help="Events to test on; repeatable, - is stdin.")
+@click.option("--examples", type=click.IntRange(0), default=3, show_default=True, help="Matches to show.")
+@click.option("--time-limit", "time_limit_s", type=click.FloatRange(0), default=30.0, show_default=True,
+              metavar="SECONDS", help="Stop testing events after this long.")  # fmt: skip
+@click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning.")
+@schema_option
+@event_options
+@cluster_options
+@json_option
+def check(
+    connect: Callable[[], Client],
+    subject: str,
+    events: tuple[str, ...],
+    examples: int,
+    time_limit_s: float,
+    strict: bool,
+    schema_file: Path | None,
+    read_options: ReadOptions,
+    as_json: bool,
+) -> None:
+    """Try subscriptions without subscribing.
+
+    Reports the match rate, examples, the expected cost and likely mistakes, such as a misspelt attribute or
+    a string compared with numbers. FILE is anything that `load` reads.
+
+    A running cluster supplies the schema and a sample of its recent events; --schema and --events replace
+    them. No cluster is needed. The exit code is 1 if a subscription is invalid or an event is unreadable.
+
+    \b
+    Example:
+      pubsub-cluster check 'price > 100 AND city = "Berlin"'
+      pubsub-cluster check alerts.ndjson --events listings.csv --strict
+    """
+    from pubsub_cluster.preview.run import preview_all
+    from pubsub_cluster.readers import Reader
+
+    if subject == "-" and "-" in events:
+        raise click.UsageError("standard input cannot hold both the subscriptions and the events.")
+    schema, limits = schema_in(schema_file), DEFAULT_LIMITS
+    payloads: Iterable[Payload] = ()
+    given = click.get_current_context().params
+    if given["data_dir"] or given["endpoint"] or is_running(resolve_data_dir(None)):
+        with connect() as client:
+            cluster_schema, limits, payloads = client.sample()
+        schema = schema if schema_file else cluster_schema
+    candidates, invalid_count = _read_candidates(subject, schema, limits, as_json)
+    if not candidates:
+        raise CallerError("there is no valid subscription to check", seen=subject)
+    reader = Reader(events, options_for(read_options, False, schema), on_bad=print_bad, on_note=print_note)
+    if events:
+        payloads = _payloads(reader)
+    elif not payloads:
+        note("Note: there are no events to test on. Pass --events, or publish some to a running cluster.")
+    previews = preview_all([each for _, each in candidates], payloads, schema, limits, examples, time_limit_s)
+    for (origin, _), preview in zip(candidates, previews, strict=True):
+        _print(origin, preview, as_json)
+    warned_count = sum(bool(each.warnings) for each in previews)
+    if (total := len(previews) + invalid_count) > 1:
+        note(
+            f"Checked {counted(total, 'subscription')}: {invalid_count:,} invalid, {warned_count:,} with "
+            "warnings."
+        )
+    if (
+        invalid_count
+        or reader.bad_count
+        or (events and previews[0].refused_count)
+        or (strict and warned_count)
+    ):
+        raise SystemExit(EXIT_ERROR)
+
+
+def _read_candidates(
+    subject: str, schema: Schema, limits: Limits, as_json: bool
+) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
+    """Return the valid subscriptions with their origins, and how many others were reported."""
+    from pubsub_cluster.client.changes import expression_json
+    from pubsub_cluster.language.subscription import window_given
+    from pubsub_cluster.preview.run import Candidate
+    from pubsub_cluster.readers import BadLine, SubscriptionReader
+
+    if not (subject == "-" or os.path.exists(subject) or _FILE_NAME.fullmatch(subject)):
+        return [({}, Candidate(expression_json(parse_expression(subject)), schema, limits))], 0
+
+    def on_bad(bad: BadLine) -> None:
+        print_bad(bad)
+        if as_json:
+            emit_json({"file": bad.path, "line": bad.line, "error": bad.error.to_dict()})
+
+    reader, found = SubscriptionReader(subject, on_bad=on_bad, on_note=print_note), []
+    for block, number, item in reader.items():
+        origin = {"file": block.path, "line": number, "id": item.get("id"), "expr": item["expr"]}
+        try:
+            window = window_given(item.get("valid_from"), item.get("valid_until"))
+            found.append((origin, Candidate(expression_json(item["expr"]), schema, limits, window)))
+        except CallerError as error:
+            reader.bad(BadLine(block.file, number, error, block.path))
+    return found, reader.bad_count
+
+
+def _payloads(reader: Reader) -> Iterator[Payload]:
+    from pubsub_cluster.protocol.batch.payload import payload_from_documents
+
+    for block in reader.blocks():
+        yield payload_from_documents("json", [line for _, line in block.numbered()])
+
+
+def _print(origin: dict[str, Any], preview: Preview, as_json: bool) -> None:
+    place = f"{origin['file']}:{origin['line']}: " if origin else ""
+    if as_json:
+        emit_json(origin | preview.to_json())
+    else:
+        if origin:
+            click.echo(printable(f"{place}{origin['id'] or origin['expr']}"))
+        for line in preview.lines():
+            click.echo(printable(f"  {line}" if origin else line))
+    for finding in preview.warnings:
+        note(printable(f"Warning: {place}{finding}"))

@@ -1,0 +1,69 @@
+"""The `preview` call. The cluster supplies its schema and sample; the client evaluates them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from pubsub_cluster.client.batches.encoding import Batch
+from pubsub_cluster.client.batches.splitting import split_batch
+from pubsub_cluster.client.changes import expression_json
+from pubsub_cluster.client.session import Session
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.messages import Op
+
+if TYPE_CHECKING:
+    from pubsub_cluster.preview.report import Preview
+
+
+class PreviewCalls:
+    """Part of `Calls`."""
+
+    _session: Session
+
+    async def preview(
+        self, expression: Any, events: Batch = None, *, examples: int = 3, time_limit_s: float = 5.0
+    ) -> Preview:
+        """Report how a subscription would behave, without subscribing or publishing anything.
+
+        Parameters
+        ----------
+        expression : str, dict, Expression or Condition
+        events : optional
+            Anything that `publish` takes. The default is a sample of recently published events.
+        examples : int
+            Maximum matching events to return.
+        time_limit_s : float
+            Stop testing events after this long; see `Preview.complete`.
+
+        Raises
+        ------
+        ExpressionError, DomainError, LimitError
+            The expression is invalid.
+        """
+        written = expression_json(expression)
+        schema, limits, sample = await self.sample()
+
+        def work() -> Preview:
+            from pubsub_cluster.preview.run import preview  # loads the tuner's cost model
+
+            given = split_batch(events, limits.batch_size_bytes_max, limits.events_per_batch_max)
+            return preview(
+                written, sample if events is None else given, schema, limits, examples, time_limit_s
+            )
+
+        return await self._compute(work)
+
+    async def sample(self) -> tuple[Schema, Limits, list[Payload]]:
+        """Return the cluster's schema and limits, and about 1,000 recent events as batches for `publish`."""
+        from pubsub_cluster.protocol.batch.recent import decode_sample
+
+        hello, reply = await self._session.hello(), await self._session.ask(Op.SAMPLE, {})
+        limits = Limits(**hello["limits"], values_per_event_max=hello["values_per_event_max"])
+        return Schema.from_json(reply.header["schema"]), limits, decode_sample(reply.buffers[0])
+
+    async def _compute(self, work: Callable[[], Preview]) -> Preview:
+        """Run `work`; `AsyncClient` moves it to a thread."""
+        return work()

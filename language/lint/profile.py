@@ -1,0 +1,104 @@
+"""Summarises many events in bounded memory, and checks expressions against the summary."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from itertools import islice
+from typing import Any
+
+from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.expression import (
+    Atom,
+    Comparison,
+    Expression,
+    Reference,
+    full_name,
+    paths_of,
+    predicates_of,
+    references,
+    with_full_names,
+)
+from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.lint.mismatches import constants_of, kinds_of, missing_finding, value_finding
+from pubsub_cluster.language.schema import Schema
+
+NAMES_MAX = 10_000
+VALUES_MAX = 64
+"""Distinct values kept for each attribute and type."""
+PREDICATES_MAX, FINDINGS_MAX = 512, 20
+
+
+def names_in(expression: Expression) -> list[str]:
+    """Return the attributes that an expression names, in order."""
+    names = (full_name(path, scope) for each, scope in predicates_of(expression) for path in paths_of(each))
+    return list(dict.fromkeys(names))
+
+
+class EventProfile:
+    """The attribute names of some events, and the kinds and first values of the `wanted` ones."""
+
+    def __init__(self, wanted: Collection[str], schema: Schema) -> None:
+        self.event_count = 0
+        self._schema = schema
+        self._names: dict[str, None] = {}
+        self._kinds: dict[str, Counter[frozenset[str]]] = {name: Counter() for name in wanted}
+        self._values: dict[str, dict[type, dict[Any, None]]] = {name: {} for name in wanted}
+
+    def add(self, event: FlatEvent) -> None:
+        """Count an event."""
+        self.event_count += 1
+        if len(self._names) < NAMES_MAX:
+            self._names.update(dict.fromkeys(islice(event, NAMES_MAX)))
+        for name in event.keys() & self._kinds.keys():
+            self._kinds[name][kinds_of(event[name])] += 1
+            for value in event[name]:
+                if len(known := self._values[name].setdefault(type(value), {})) < VALUES_MAX:
+                    known[value] = None
+
+    def kind_counts(self, name: str) -> dict[str, int]:
+        """Return how many events have each kind of value in a wanted attribute."""
+        counts: Counter[str] = Counter()
+        for kinds, count in self._kinds[name].items():
+            counts.update(dict.fromkeys(sorted(kinds), count))
+        return dict(counts)
+
+    def findings(self, expression: Expression) -> list[Finding]:
+        """Return what does not fit the events, in an expression over wanted attributes."""
+        found = filter(None, self._findings(expression)) if self.event_count else ()
+        return list(dict.fromkeys(islice(found, FINDINGS_MAX)))
+
+    def _findings(self, expression: Expression) -> Iterator[Finding | None]:
+        for predicate, scope in islice(predicates_of(expression), PREDICATES_MAX):
+            for name in (full_name(path, scope) for path in paths_of(predicate)):
+                if not self._kinds[name]:
+                    finding = missing_finding(name, self._names)
+                    if finding is None:
+                        yield Finding("unknown_attribute", f"no event has a value for {cited(name)}.")
+                    elif finding.code != "object_attribute" or isinstance(predicate, Atom | Comparison):
+                        yield finding
+            if isinstance(predicate, Atom) and predicate.attribute is not None:
+                yield self._of_atom(with_full_names(predicate, scope))
+            elif isinstance(predicate, Comparison):
+                terms = [
+                    term for term in (predicate.left, predicate.right) if not isinstance(term, Reference)
+                ]
+                for operand in references(*terms):
+                    counts = self.kind_counts(name := full_name(operand.path, scope))
+                    if counts and "number" not in counts and not operand.as_number:
+                        yield Finding(
+                            "type_mismatch", f"{cited(name)} is used in arithmetic but holds no number."
+                        )
+
+    def _of_atom(self, atom: Atom) -> Finding | None:
+        names = [name for name in (atom.attribute, atom.other) if name is not None]
+        seen = {name: [value for known in self._values[name].values() for value in known] for name in names}
+        finding, wanted = value_finding(atom, seen, self._schema), kinds_of(constants_of(atom))
+        if finding is not None or not wanted or self._schema.get(names[0]) is not None:
+            return finding
+        others = sum(count for kinds, count in self._kinds[names[0]].items() if kinds.isdisjoint(wanted))
+        share = f"{others:,} of {self.event_count:,} events"
+        message = (
+            f"{cited(names[0])} is not a {' or '.join(sorted(wanted))} in {share}; types are not converted."
+        )
+        return Finding("mixed_types", message) if others else None
