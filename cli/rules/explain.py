@@ -290,6 +290,8 @@ def to_dict(explained: Explained) -> dict[str, Any]:
     if isinstance(expression, Atom):
         node["predicate"] = format_text(expression)
         node["seen"] = {name: list(values) for name, values in explained.seen.items()}
+        if explained.hint is not None:
+            node["hint"] = explained.hint
         return node
     node["connective"] = (
         "not" if isinstance(expression, Not) else "and" if isinstance(expression, And) else "or"

@@ -9,12 +9,15 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.language.checks.storage import SHAPE, check_of
+from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
+from pubsub_cluster.language.expression import TEXT_OPERATORS, And, Atom, predicates_of, with_full_names
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint import rules
 from pubsub_cluster.language.lint.findings import Finding
-from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import Form, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -41,7 +44,10 @@ class Linter:
         self.schema = schema
         self.real_clock = real_clock
         self._vocabulary: Vocabulary | None = None
-        self._attributes: list[str | None] = []  # by number in the vocabulary; None for a suspect predicate
+        # By predicate number in the vocabulary:
+        self._attributes: list[str | None] = []  # None for a suspect predicate
+        self._spans: list[rules.Span | None] = []
+        self._findings: dict[int, Finding] = {}
         self._clean: set[Predicate] = set()
 
     def check(
@@ -55,8 +61,11 @@ class Linter:
             ):
                 self._follow(form.vocabulary)
             names = set(map(self._attributes.__getitem__, form.numbers))
-            if None in names or len(names) < len(form.numbers):
+            if None in names:
                 found = _first(self._of_conjunction(form, expression))
+            elif len(names) < len(form.numbers):
+                finding = rules.contradiction(map(self._spans.__getitem__, form.numbers))
+                found = [finding] if finding else ()
         else:
             found = _first(self._of_normal_form(form, expression))
         if (valid_from is not None or valid_until is not None) and self.real_clock:
@@ -65,9 +74,14 @@ class Linter:
 
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
-            self._vocabulary, self._attributes = vocabulary, []
-        new = vocabulary.predicates[len(self._attributes) :]
-        self._attributes += [None if self._is_suspect(one) else one.attribute for one in new]
+            self._vocabulary, self._attributes, self._spans, self._findings = vocabulary, [], [], {}
+        for predicate in vocabulary.predicates[len(self._attributes) :]:
+            if finding := rules.constant_finding(predicate, self.schema):
+                self._findings[len(self._attributes)] = finding
+            self._spans.append(rules.span_of(predicate, self.schema))
+            self._attributes.append(
+                None if finding or rules.has_doubtful_name(predicate) else predicate.attribute
+            )
 
     def _is_suspect(self, predicate: Predicate) -> bool:
         return (
@@ -75,10 +89,12 @@ class Linter:
         )
 
     def _of_conjunction(self, form: Conjunction, expression: bytes) -> Iterator[Finding | None]:
-        known = form.vocabulary.predicates
-        if suspects := [known[number] for number in form.numbers if self._attributes[number] is None]:
-            yield from self._of_predicates(suspects, expression)
-        yield rules.contradiction(map(known.__getitem__, form.numbers), self.schema)
+        for number in form.numbers:
+            if number in self._findings:
+                yield self._findings[number]
+            elif self._attributes[number] is None:
+                yield from self._of_predicates([form.vocabulary.predicates[number]], expression)
+        yield rules.contradiction(map(self._spans.__getitem__, form.numbers))
 
     def _of_normal_form(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
         predicates = form.predicates[:PREDICATES_MAX]
@@ -97,12 +113,16 @@ class Linter:
                 self._clean.update(predicates)  # a tag could stand for a large constant
         if len(predicates) < len(form.predicates):
             return
+        if any(one.text_operator == SHAPE and "quantified" in str(one.constants) for one in predicates):
+            if len(expression) <= TEXT_BYTES_MAX:
+                yield from self._of_predicates(list(_element_predicates(form)), expression)
+            return  # conditions on different elements do not contradict each other
         finding = None
         for clause in form.clauses or ():  # one satisfiable clause is enough
             required = [predicates[code >> 1] for code in clause if not code & 1]
             if len({one.attribute for one in required}) == len(required):
                 return
-            if (finding := rules.contradiction(required, self.schema)) is None:
+            if (finding := rules.contradiction(rules.span_of(one, self.schema) for one in required)) is None:
                 return
         yield finding
 
@@ -117,6 +137,22 @@ def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_L
     """Check one expression in text or JSON form; raises `CallerError` if it is invalid."""
     form = normalise(expression_from_any(written, limits), schema, limits)
     return Linter(schema).check(form, msgspec.json.encode(written))
+
+
+def _element_predicates(form: NormalForm) -> Iterator[Predicate]:
+    """Yield the predicates inside ANY and ALL; a normal form lists only those that can be indexed."""
+    for node, scope in islice(predicates_of(check_of(form) or And(())), PREDICATES_MAX):
+        # A check stores case-insensitive equalities as patterns, which are not the author's.
+        if scope is None or not isinstance(node, Atom) or node.ignore_case:
+            continue
+        atom = with_full_names(node, scope)
+        if atom.operator in TEXT_OPERATORS:  # `canonical_literal` would compile the pattern again
+            constants = ((ValueKind.TEXT, str(atom.value).encode()),)
+            yield Predicate(
+                PredicateKind.TEXT, atom.attribute, constants=constants, text_operator=atom.operator
+            )
+        elif literal := canonical_literal(atom, EMPTY_SCHEMA):
+            yield literal.predicate
 
 
 def _is_text(expression: bytes) -> bool:

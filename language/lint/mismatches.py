@@ -23,7 +23,7 @@ def nearest_name(name: str, names: Collection[str]) -> str | None:
     """Return the name that was probably meant: the same in another case or object, or a similar one."""
     known, lower = {each.lower(): each for each in names}, name.lower()
     nested = [each for each in known if each.endswith(f".{lower}") or lower.endswith(f".{each}")]
-    near = [lower] if lower in known else nested or difflib.get_close_matches(lower, known, 1, 0.7)
+    near = [lower] if lower in known else nested or difflib.get_close_matches(lower, known, 1, 0.75)
     return known[min(near, key=len)] if near else None
 
 

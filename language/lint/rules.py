@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import DomainKind, Schema
+
+Span: TypeAlias = tuple[tuple[str | None, Any], tuple[Any, bool], tuple[Any, bool]]
+"""Attribute and kind, start and end. True after a value means just above it."""
 
 YEAR_US: Final = 365 * 86_400 * 10**6
 MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
@@ -75,7 +79,11 @@ def has_doubtful_name(predicate: Predicate) -> bool:
 def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | None:
     """Check a doubtful name in the text form; backquotes or a declaration confirm it."""
     name = predicate.other or predicate.attribute or ""
-    if f"`{name}`" in text or name not in text or schema.get(name) is not None:
+    if schema.get(name) is not None:
+        return None
+    if name not in text:  # inside ANY or ALL it is written without its scope
+        name = name.rpartition(".")[2]
+    if f"{name}`" in text or name not in text:
         return None
     confirm = "Put it in backquotes if it is right."
     if predicate.other is None:
@@ -99,27 +107,28 @@ def interval_findings(text: str) -> Iterator[Finding]:
             yield Finding("empty_range", f"{cited(found[0])} is never true. Put the lower end first.")
 
 
-def contradiction(predicates: Iterable[Predicate], schema: Schema) -> Finding | None:
+def span_of(predicate: Predicate, schema: Schema) -> Span | None:
+    """Return the values that a range or equality allows, in the form that `contradiction` compares."""
+    name, kind, lo, hi = predicate[1:5]
+    if predicate.kind is not _RANGE or (lo == hi and schema.get(name or "") is not None):
+        return None  # a declared attribute is unique, which the compiler handles, or a list such as tags
+    least, greatest = (b"", b"\xff") if kind is _TEXT else (-math.inf, math.inf)
+    start = least if lo is None else lo, predicate.lo_open
+    return (name, kind), start, (greatest if hi is None else hi, not predicate.hi_open)
+
+
+def contradiction(spans: Iterable[Span | None]) -> Finding | None:
     """Check whether a conjunction asks for values of one attribute that exclude each other."""
-    starts: dict[Any, tuple[Any, bool]] = {}
-    ends: dict[Any, tuple[Any, bool]] = {}
-    for predicate in predicates:
-        if predicate.kind is not _RANGE:
-            continue
-        key, start = predicate[1:3], (predicate.lo, predicate.lo_open)
-        end = predicate.hi, not predicate.hi_open
-        if start[0] == end[0] and schema.get(predicate.attribute or "") is not None:
-            continue  # declared without `unique`, such as a list of tags
-        if start[0] is not None:
-            starts[key] = max(start, starts.get(key, start))
-        if end[0] is not None:
-            ends[key] = min(end, ends.get(key, end))
-        if key in starts and key in ends and starts[key] >= ends[key]:
-            return Finding(
-                "contradiction",
-                f"no single value of {cited(predicate.attribute)} satisfies all its conditions, so only "
-                "an event with a list of values can match. Did you mean OR?",
-            )
+    allowed: dict[Any, Span] = {}
+    for span in filter(None, spans):
+        if (known := allowed.setdefault(span[0], span)) is not span:
+            key, start, end = allowed[span[0]] = span[0], max(span[1], known[1]), min(span[2], known[2])
+            if start >= end:
+                return Finding(
+                    "contradiction",
+                    f"no single value of {cited(key[0])} satisfies all its conditions, so only an event "
+                    "with a list of values can match. Did you mean OR?",
+                )
     return None
 
 
@@ -169,7 +178,9 @@ def _instead_of(word: str) -> str:
     if re.fullmatch(r"\$[\d.]+", word):
         return "for a number leave out the $"
     as_string = f"for a string write {_string(word.encode())}"
-    return f"a hyphen does not subtract, and {as_string}" if re.search(r"-\d+\Z", word) else as_string
+    return (
+        f"to subtract put spaces around the -, and {as_string}" if re.search(r"-\d+\Z", word) else as_string
+    )
 
 
 def _is_prefix(predicate: Predicate) -> bool:

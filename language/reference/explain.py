@@ -10,6 +10,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from pubsub_cluster.language.event_tree import element_values, flattened, members_at, tree_of
@@ -24,8 +25,10 @@ from pubsub_cluster.language.expression import (
     Within,
     full_name,
     paths_of,
+    with_full_names,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.language.lint.mismatches import missing_finding, value_finding
 from pubsub_cluster.language.raw_batch import Value
 from pubsub_cluster.language.reference.naive import Values, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -33,6 +36,7 @@ from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.syntax.text_writer import format_path
 
 VALUE_LENGTH_MAX = 100
+HINTED_NAMES_MAX = 1_000
 TAIL_LENGTH = 40
 CHILDREN_SHOWN_MAX = 12
 HOLDS, FAILS = "+", "-"
@@ -55,6 +59,8 @@ class Explained:
         Of a predicate: the event's values of the attributes it names; an attribute that is missing has none.
     children : tuple of Explained
         Of ANY and ALL: the condition on each element.
+    hint : str or None
+        A likely cause of a miss that the values alone do not show.
     """
 
     expression: Expression
@@ -63,6 +69,7 @@ class Explained:
     excess: int
     seen: Mapping[str, tuple[Value, ...]]
     children: tuple[Explained, ...] = ()
+    hint: str | None = None
 
 
 def explain(
@@ -83,7 +90,12 @@ def explain(
             found = element_values(values, expression.path, scope)
             elements = tuple(explain(expression.condition, each, schema, inner) for each in found)
         seen = {} if elements else _seen(expression, values, scope)
-        return Explained(expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements)
+        hint = (
+            _hint(with_full_names(expression, scope), truth, values, schema)
+            if isinstance(expression, Atom)
+            else None
+        )
+        return Explained(expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements, hint)
     if isinstance(expression, Not):
         child = explain(expression.child, values, schema, scope)
         return Explained(expression, not child.holds, child.excess, child.misses, {}, (child,))
@@ -95,6 +107,14 @@ def explain(
         return Explained(expression, truth, sum(misses), min(excess, default=_NEVER), {}, children)
     truth = any(child.holds for child in children)
     return Explained(expression, truth, min(misses, default=_NEVER), sum(excess), {}, children)
+
+
+def _hint(atom: Atom, truth: bool, values: Values, schema: Schema) -> str | None:
+    if atom.attribute is not None and atom.attribute not in values:
+        finding = missing_finding(atom.attribute, list(islice(values, HINTED_NAMES_MAX)))
+    else:
+        finding = None if truth else value_finding(atom, values, schema)
+    return None if finding is None else finding.message
 
 
 def _seen(predicate: Atom | Computed, values: Values, scope: str | None) -> dict[str, tuple[Any, ...]]:
@@ -204,6 +224,8 @@ def _add_lines(node: Explained, depth: int, shown_max: int | None, lines: list[s
     margin = f"{'  ' * depth}{HOLDS if node.holds else FAILS} "
     if not isinstance(node.expression, Connective) and not node.children:
         lines.append(margin + atom_line(node))
+        if node.hint is not None:
+            lines.append(f"{'  ' * (depth + 2)}hint: {node.hint}")
         return
     children = node.children
     if isinstance(node.expression, Not):

@@ -10,14 +10,13 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from pubsub_cluster.language.expression import Operator
-from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted, tokens_of
+from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted
 
 OPERATORS_TEXT: Final = (
     "Operators: = != < <= > >= IN NOT IN BETWEEN EXISTS NOT EXISTS PREFIX SUFFIX CONTAINS LIKE MATCHES UNDER "
     "IN_NETWORK CONTAINS WORDS IS WITHIN (docs/reference/language.md)."
 )
 _COMPARISONS: Final = frozenset({"=", "==", "!=", "<>", "<", "<=", ">", ">="})
-_CONSTANT_WORDS: Final = frozenset({"TRUE", "FALSE", "INF"})
 _WORDS: Final = {
     "ESCAPE": "ESCAPE belongs to the sql dialect. Here, a backslash escapes * and ? in a pattern.",
     "STARTSWITH": "Write PREFIX.", "STARTS": "Write PREFIX.", "STARTS_WITH": "Write PREFIX.",
@@ -88,21 +87,3 @@ def json_operator_hint(operator: object) -> str | None:
 def text_instead(name: str) -> str:
     """Return the hint for a bare name on the right of a comparison."""
     return f"This compares two attributes; for a string write {quoted(name)}."
-
-
-def bare_right_sides(text: str) -> list[tuple[str, str]]:
-    """Return the left and the right name of comparisons whose right side is a name without backquotes.
-
-    The text must parse.
-    """
-    tokens = tokens_of(text)
-    return [
-        (str(left.value), str(right.value))
-        for left, sign, right, after in zip(tokens, tokens[1:], tokens[2:], tokens[3:], strict=False)
-        if sign.kind is TokenKind.SIGN
-        and sign.value in _COMPARISONS
-        and right.kind is TokenKind.WORD
-        and left.kind in (TokenKind.WORD, TokenKind.NAME)
-        and (after.kind in (TokenKind.WORD, TokenKind.END) or after.value in (")", ","))
-        and right.keyword not in _CONSTANT_WORDS
-    ]

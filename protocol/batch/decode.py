@@ -93,6 +93,8 @@ def exact_values(
     offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
     documents = (data[offsets[at] : offsets[at + 1]] for at in event_idxs)
     return (reader.flatten(decode_event(document, header["format"])) for document in documents)
+
+
 def flat_events(payload: Payload, schema: Schema, limits: Limits) -> Iterator[FlatEvent | EventError]:
     """Yield each event's canonical values or its error. Documents are decoded lazily, for time limits."""
     header, buffers, _ = payload

@@ -46,7 +46,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.preview.report import Preview
-from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.recent import decode_sample

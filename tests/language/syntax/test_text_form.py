@@ -14,7 +14,6 @@ from pubsub_cluster.language.expression import And, Atom, Expression, Not, Opera
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
-from pubsub_cluster.language.syntax.text_hints import bare_right_sides
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from tests.support import strategies
 
@@ -323,8 +322,3 @@ def test_an_undeclared_name_on_the_right_may_be_a_text() -> None:
     with pytest.raises(TextSyntaxError) as refused:
         parse_text("JFK = origin", closed)
     assert "for a string" not in str(refused.value.remedy)
-
-
-def test_bare_names_on_the_right_are_found() -> None:
-    text = 'origin = JFK AND a = "x" AND b != TRUE AND c < `d` AND x >= y.z AND e IN (1)'
-    assert bare_right_sides(text) == [("origin", "JFK"), ("x", "y.z")]
