@@ -87,7 +87,9 @@ def check(
     schema, limits = schema_in(schema_file), DEFAULT_LIMITS
     payloads: Iterable[Payload] = ()
     given = click.get_current_context().params
-    if given["data_dir"] or given["endpoint"] or is_running(resolve_data_dir(None)):
+    if any(map(given.get, ("data_dir", "endpoint", "credentials", "tenant"))) or is_running(
+        resolve_data_dir(None)
+    ):
         with connect() as client:
             cluster_schema, limits, payloads = client.sample()
         schema = schema if schema_file else cluster_schema

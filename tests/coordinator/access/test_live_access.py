@@ -231,6 +231,7 @@ def test_tenants_with_the_same_names_see_only_their_own(login):
         assert client.status()["durable_receivers"]["count"] == 1
         sample = bytes(ask(client, "sample", {}).buffers[0])
         assert [n for n in range(3) if b"<%d>" % n in sample] == [number]
+        assert [one[name] for one in client.preview(f"{name} >= 0").examples] == [number]
         (made,) = ask(client, "subscribe", {"items": [{"expr": f"{name} >= 0"}]}).header["results"]
         assert [(one["publisher"], one["event"][name]) for one in made["retained"]["events"]] == [
             ("p", number)
