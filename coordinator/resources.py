@@ -52,6 +52,7 @@ from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
 log = logging.getLogger("pubsub_cluster.coordinator")
+FILES_MIN, FILES_PER_WORKER = 64, 6
 FACTS_FILE = "cluster.json"
 FACTS_FORMAT = 1
 WORKER_SOCKET_NAME = "workers.sock"
@@ -72,6 +73,19 @@ COORDINATOR_COUNTERS = (
 )
 _lives = itertools.count(1)  # incarnations in this process; a restore starts a new one
 WORKER_COUNTERS = ("tasks", "events", "busy_us", "fallback_events")
+
+
+def open_files_limit(config: ClusterConfig) -> int:
+    """Return the hard limit on open files; raise `StartError` if the cluster needs more."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard < (needed := FILES_MIN + FILES_PER_WORKER * config.workers):
+        raise StartError(
+            "the limit on open files is too low",
+            seen=hard,
+            limit=f"at least {needed}",
+            remedy="Raise the hard limit: ulimit -Hn, or LimitNOFILE under systemd.",
+        )
+    return hard
 
 
 class Resources:
@@ -115,7 +129,7 @@ class Resources:
 
     def _take(self, config: ClusterConfig) -> None:
         # libzmq aborts when accept runs out of descriptors, so raise the limit.
-        _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+        most = open_files_limit(config)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         self.data_dir = ensure_private_dir(config.data_dir)
         self.cluster_id = hashlib.sha256(os.fsencode(os.path.realpath(self.data_dir))).hexdigest()[:8]

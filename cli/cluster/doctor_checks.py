@@ -10,7 +10,6 @@ import importlib.metadata
 import importlib.util
 import os
 import re
-import resource
 import shutil
 import subprocess
 import sys
@@ -35,7 +34,6 @@ MISSING = "missing"
 
 SHM_FOLDER = Path("/dev/shm")
 SHM_FREE_BYTES_GOOD = 1 << 30
-FILES_MIN = 256
 FILES_GOOD = 1024
 JAVA_VERSION_MIN = 17
 SQLITE_WAL_RESET_FIX = (3, 51, 3)
@@ -84,7 +82,7 @@ def examine(read_config: Callable[[], ClusterConfig]) -> list[Finding]:
         return [*findings, _refusal("configuration", error)]
     data_dir = check_data_dir(config.data_dir)
     findings += [check_shared_memory(config), check_cpus(config), check_pinning(), check_kernel_cache()]
-    findings += [data_dir, check_open_files(), check_demo(), check_java(), check_child_processes()]
+    findings += [data_dir, check_open_files(config), check_demo(), check_java(), check_child_processes()]
     if data_dir.state != MISSING:
         findings += check_access(config)
     if data_dir.state == OK:  # a running cluster holds the ports and is changing the files
@@ -303,13 +301,16 @@ def check_sqlite() -> Finding:
     return Finding("sqlite", OK, seen)
 
 
-def check_open_files() -> Finding:
+def check_open_files(config: ClusterConfig) -> Finding:
     """Check the hard limit on open file descriptors, to which a start raises the soft limit."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    from pubsub_cluster.coordinator.resources import open_files_limit
+
+    try:
+        hard = open_files_limit(config)
+    except PubSubError as error:
+        return _refusal("open files", error)
     seen = f"{hard} files may be open"
     remedy = f"Raise the hard limit to at least {FILES_GOOD}: ulimit -Hn, or LimitNOFILE under systemd."
-    if hard < FILES_MIN:
-        return Finding("open files", MISSING, f"{seen}, {FILES_MIN} needed", remedy)
     if hard < FILES_GOOD:
         return Finding("open files", WARNING, f"{seen}, which limits concurrent clients", remedy)
     return Finding("open files", OK, seen)

@@ -107,7 +107,7 @@ def _check_not_reserved(task: MaintenanceTask) -> None:
     """Refuse a backup under a name that the cluster overwrites or deletes."""
     path, data_dir = Path(task.path).resolve(), Path(task.data_dir).resolve()
     prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, "coordinator.log")
-    is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock"))
+    is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock", ".json", ".key"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
     if is_snapshot or (is_own and path.parent == data_dir):
         raise StoreError(

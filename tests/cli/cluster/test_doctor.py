@@ -14,6 +14,8 @@ from click.testing import CliRunner
 from pubsub_cluster.cli.cluster import doctor_checks as checks
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.language.errors import StartError
 
 
 def test_doctor_lists_every_check(tmp_path: Path) -> None:
@@ -118,3 +120,15 @@ def test_java_that_is_not_there(monkeypatch: pytest.MonkeyPatch, tmp_path: Path)
     monkeypatch.setenv("PATH", str(tmp_path))
     finding = checks.check_java()
     assert (finding.state, finding.required) == ("missing", False)
+
+
+def test_doctor_and_start_need_the_same_number_of_open_files(tmp_path, monkeypatch):
+    config = ClusterConfig(tmp_path)
+    monkeypatch.setattr("resource.setrlimit", lambda *_: None)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (24, 128))
+    assert checks.check_open_files(config).state == "warning"
+    Resources(config).close()
+    monkeypatch.setattr("resource.getrlimit", lambda _: (24, 24))
+    assert checks.check_open_files(config).state == "missing"
+    with pytest.raises(StartError, match="open files"):
+        Resources(config)
