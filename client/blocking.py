@@ -7,9 +7,11 @@ so a single step runs each to completion without an event loop.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Coroutine, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+_NO_GUARD = nullcontext()
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -23,14 +25,16 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("a blocking client call tried to wait on an event loop")
 
 
-def each(items: AsyncGenerator[T, None]) -> Iterator[T]:
-    """Iterate over an asynchronous generator that never suspends."""
+def each(items: AsyncGenerator[T, None], guard: AbstractContextManager[None] = _NO_GUARD) -> Iterator[T]:
+    """Iterate over an asynchronous generator that never suspends, holding `guard` during each step."""
     try:
         while True:
             try:
-                item = run(items.asend(None))
+                with guard:
+                    item = run(items.asend(None))
             except StopAsyncIteration:
                 return
             yield item
     finally:
-        run(items.aclose())
+        with guard:
+            run(items.aclose())

@@ -1,4 +1,4 @@
-"""The blocking client: subscribe, publish, listen and administer a cluster from one thread.
+"""The blocking client: subscribe, publish, listen and administer a cluster.
 
 Most methods wrap the coroutines in `operations.calls`, where they are documented.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Sized
 from functools import partial
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
@@ -22,7 +22,7 @@ from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner
 from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import Pending
-from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 
 P = ParamSpec("P")
@@ -34,7 +34,8 @@ def _blocking(
 ) -> Callable[Concatenate[Client, P], R]:
     @functools.wraps(call)
     def blocking(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return run(call(self._calls, *args, **kwargs))
+        with self._session:
+            return run(call(self._calls, *args, **kwargs))
 
     return blocking
 
@@ -44,12 +45,28 @@ def _iterating(
 ) -> Callable[Concatenate[Client, P], Iterator[R]]:
     @functools.wraps(call)
     def iterating(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[R]:
-        return each(call(self._calls, *args, **kwargs))
+        return each(call(self._calls, *args, **kwargs), self._session)
 
     signature = inspect.signature(call)
     returns = signature.return_annotation.replace("AsyncGenerator[", "Iterator[").replace(", None]", "]")
     iterating.__dict__["__signature__"] = signature.replace(return_annotation=returns)  # for `help`
     return iterating
+
+
+def _bulk(method: Callable[Concatenate[Client, P], R]) -> Callable[Concatenate[Client, P], R]:
+    """Wrap a method whose iterator or progress callback may block, so that other threads need not wait."""
+
+    @functools.wraps(method)
+    def bulk(self: Client, /, *args: Any, **kwargs: Any) -> R:
+        def unlocked(given: Any) -> Any:
+            if isinstance(given, Iterable) and not isinstance(given, Sized):
+                return self._session.items(iter(given))
+            return self._session.callback(given) if callable(given) else given
+
+        call: Callable[..., R] = method
+        return call(self, *map(unlocked, args), **{name: unlocked(one) for name, one in kwargs.items()})
+
+    return bulk
 
 
 class Client:
@@ -58,7 +75,8 @@ class Client:
     Parameters
     ----------
     data_dir : path, optional
-        The cluster's data directory. Defaults to ``$PUBSUB_CLUSTER_DATA`` or
+        The cluster's data directory, or an endpoint such as ``tcp://host:port``.
+        Defaults to ``$PUBSUB_CLUSTER_DATA`` or
         ``~/.local/state/pubsub-cluster``.
     endpoint : str, optional
         A ZeroMQ endpoint to use instead.
@@ -80,7 +98,9 @@ class Client:
 
     Notes
     -----
-    Nothing is sent before the first call. Not thread-safe.
+    Nothing is sent before the first call. Threads may share a client; a callback runs in whichever thread
+    reads its message. After a fork the child connects anew, while listeners and pending requests stay with
+    the parent.
     """
 
     def __init__(
@@ -98,10 +118,19 @@ class Client:
     ) -> None:
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
-        self._session = Session(endpoint, timeout_s, notified_by, login)
+        self._session = SharedSession(endpoint, timeout_s, notified_by, login)
         self._session.connection.waits_for_quota = wait_for_quota
         self._calls = Calls(self._session, publisher)
-        self.publisher = self._calls.publisher
+
+    @property
+    def publisher(self) -> str:
+        """The publisher name of this client's batches; a generated one differs after a fork."""
+        with self._session:
+            return self._calls.publisher
+
+    @publisher.setter
+    def publisher(self, name: str) -> None:
+        self._calls.publisher = name
 
     def __enter__(self) -> Client:
         """Return the client itself."""
@@ -115,22 +144,23 @@ class Client:
 
     def close(self) -> None:
         """Close the connection. Listeners stop and pending requests fail."""
-        self._session.close()
+        with self._session:
+            self._session.close()
 
     subscribe = _blocking(Calls.subscribe)
-    subscribe_many = _blocking(Calls.subscribe_many)
-    subscribe_stream = _iterating(Calls.subscribe_stream)
+    subscribe_many = _bulk(_blocking(Calls.subscribe_many))
+    subscribe_stream = _bulk(_iterating(Calls.subscribe_stream))
     preview = _blocking(Calls.preview)
     sample = _blocking(Calls.sample)
     update = _blocking(Calls.update)
-    update_many = _blocking(Calls.update_many)
+    update_many = _bulk(_blocking(Calls.update_many))
     unsubscribe = _blocking(Calls.unsubscribe)
-    unsubscribe_many = _blocking(Calls.unsubscribe_many)
-    describe_many = _blocking(Calls.describe_many)
+    unsubscribe_many = _bulk(_blocking(Calls.unsubscribe_many))
+    describe_many = _bulk(_blocking(Calls.describe_many))
     subscriptions = _iterating(Calls.subscriptions)
 
     publish = _blocking(Calls.publish)
-    publish_stream = _iterating(Calls.publish_stream)
+    publish_stream = _bulk(_iterating(Calls.publish_stream))
     receive = _blocking(Calls.receive)
     forget = _blocking(Calls.forget)
 
@@ -192,19 +222,20 @@ class Client:
         LimitError, EventError, ReplyTimeoutError
             The batch cannot be sent. Errors from the cluster are raised by `Pending.result`.
         """
-        return run(
-            soon(
-                self._calls,
-                Pending,
-                on_answer,
-                batch,
-                answer=answer,
-                ids=ids,
-                batch_id=batch_id,
-                at=at,
-                valid_until=valid_until,
+        with self._session:
+            return run(
+                soon(
+                    self._calls,
+                    Pending,
+                    self._session.callback(on_answer),
+                    batch,
+                    answer=answer,
+                    ids=ids,
+                    batch_id=batch_id,
+                    at=at,
+                    valid_until=valid_until,
+                )
             )
-        )
 
     @overload
     def listen(
@@ -274,10 +305,7 @@ class Client:
         kind: Callable[..., Listener] = Listener
         if durable is not None:
             kind = partial(DurableListener, durable, window, by_hand, self._session.acknowledge)
-        listening = self._session.listen(
-            kind, owner, timeout_s, on_silence, on_return, on_notification, durable
-        )
-        return run(listening)
+        return self._listen(kind, owner, timeout_s, (on_silence, on_return, on_notification), durable)
 
     def listen_unmatched(
         self,
@@ -292,6 +320,19 @@ class Client:
         The cluster throttles these to a few thousand per second and counts the rest in
         `Notification.dropped`.
         """
-        return run(
-            self._session.listen(Listener, UNMATCHED, timeout_s, on_silence, on_return, on_notification)
-        )
+        return self._listen(Listener, UNMATCHED, timeout_s, (on_silence, on_return, on_notification), None)
+
+    def _listen(
+        self,
+        kind: Callable[..., Listener],
+        owner: str,
+        timeout_s: float | None,
+        callbacks: Iterable[Callable[..., Any] | None],
+        durable: str | None,
+    ) -> Listener:
+        session = self._session
+        on_silence, on_return, on_notification = map(session.callback, callbacks)
+        with session:
+            return run(
+                session.listen(kind, owner, timeout_s, on_silence, on_return, on_notification, durable)
+            )

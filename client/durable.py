@@ -14,7 +14,7 @@ from typing import Any
 
 from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.language.errors import ClusterError, PubSubError
+from pubsub_cluster.language.errors import ClusterError
 
 KEYS_MAX = 65_536
 """Number of recent notification keys kept for deduplication."""
@@ -116,7 +116,6 @@ class BaseDurableListener(BaseListener):
         self._by_hand = by_hand
         self._send_ack = say
         self._taken: Notification | None = None
-        self._error: PubSubError | None = None
 
     @property
     def listen_fields(self) -> dict[str, Any]:
@@ -128,11 +127,12 @@ class BaseDurableListener(BaseListener):
 
         Acknowledgements are batched, and sent at the latest when the listener next has to wait.
         """
-        notification = notification or self._taken
-        if notification is not None:
-            self.receipts.mark_processed(notification.sequence)
-            self._taken = None
-            self._flush_acks(at_rest=False)
+        with self.guard:
+            notification = notification or self._taken
+            if notification is not None:
+                self.receipts.mark_processed(notification.sequence)
+                self._taken = None
+                self._flush_acks(at_rest=False)
 
     def begin(self, source: Any, sequence: int) -> None:
         """Start or resume at `sequence`; the last item of `source` is the receiver's number."""
@@ -185,8 +185,6 @@ class BaseDurableListener(BaseListener):
         if not self._queue:
             self._flush_acks(at_rest=True)
         self._taken = await super()._next()
-        if self._taken is None and self._error is not None:
-            raise self._error
         return self._taken
 
     async def _end(self) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +18,7 @@ from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification, head_of, notifications_from_record
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
+from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.messages import UNMATCHED
 from pubsub_cluster.protocol.multicast import Record
 
@@ -90,6 +92,8 @@ class BaseListener:
         self.takes_records = False
         self.has_news = False
         self.closed = False
+        self.guard: AbstractContextManager[None] = nullcontext()  # the session's lock
+        self._error: PubSubError | None = None
         self.on_notification: Callable[[Notification], object] | None = None
 
     @property
@@ -126,6 +130,11 @@ class BaseListener:
         """Stop because the cluster has ended delivery to this connection."""
         self.closed = True
 
+    def abandon(self, error: PubSubError) -> None:
+        """Stop without telling the cluster; iteration raises `error`."""
+        self.closed, self._error = True, error
+        self._queue.clear()
+
     def tell(self) -> None:
         """Pass the next queued notification to `on_notification`."""
         assert self.on_notification is not None
@@ -134,6 +143,8 @@ class BaseListener:
     async def _next(self) -> Notification | None:
         if not self._queue and not self.closed:
             await self._wait(self)
+        if self._error is not None:
+            raise self._error
         return self._queue.popleft() if self._queue else None
 
     async def _end(self) -> None:
@@ -155,7 +166,8 @@ class Listener(BaseListener):
 
     def __next__(self) -> Notification:
         """Wait for the next notification."""
-        notification = run(self._next())
+        with self.guard:
+            notification = run(self._next())
         if notification is None:
             raise StopIteration
         return notification
@@ -172,7 +184,8 @@ class Listener(BaseListener):
 
     def close(self) -> None:
         """Stop listening. Queued notifications can still be read."""
-        run(self._end())
+        with self.guard:
+            run(self._end())
 
 
 class AsyncListener(BaseListener):
@@ -226,8 +239,8 @@ class CallbackQueue:
         self.call_count = 0
 
     def __bool__(self) -> bool:
-        """Return whether a callback is pending."""
-        return bool(self._waiting)
+        """Return whether a callback is pending that no running `tell` will reach."""
+        return bool(self._waiting) and not self._dispatching
 
     def note(self, listener: BaseListener) -> None:
         """Enqueue a listener if it has a callback and queued notifications."""

@@ -61,7 +61,8 @@ class Pending(_BasePending):
         LimitError, PoisonBatchError, ReplyTimeoutError, PubSubError
             As `Client.publish`; also when the client was closed before the answer came.
         """
-        return run(self._result(strict))
+        with self._session:
+            return run(self._result(strict))
 
 
 class AsyncPending(_BasePending):

@@ -1,4 +1,4 @@
-"""Moves messages between the sockets and the connection state machine, on one thread.
+"""Moves messages between the sockets and the connection state machine.
 
 `Session` handles requests, deadlines and listeners; `operations.calls` gives the requests their meaning. A
 wait ends with a reply, a deadline or a heartbeat timeout.
@@ -45,6 +45,7 @@ GAP_S_MAX = 0.1
 MESSAGES_PER_ROUND_MAX = 1_024
 
 _Listener = TypeVar("_Listener", bound=BaseListener)
+_inherited: list[Transport] = []  # a forked process must neither use nor finalise its parent's sockets
 
 
 class Session:
@@ -66,9 +67,15 @@ class Session:
         self._way = way
         self.endpoint = endpoint
         self.timeout_s = timeout_s
+        self._login = login
+        self.closed = False
+        self._connect()
+
+    def _connect(self) -> None:
+        self._pid = os.getpid()
         self.client_id = os.urandom(8).hex()
-        self.connection = Connection(self.client_id, endpoint, SILENCE_S)
-        self._transport = Transport(endpoint, login)
+        self.connection = Connection(self.client_id, self.endpoint, SILENCE_S)
+        self._transport = Transport(self.endpoint, self._login)
         self._listeners: dict[ListenKey, BaseListener] = {}
         self._listener_table = ListenerTable()
         self._with_gaps: set[BaseListener] = set()
@@ -76,7 +83,28 @@ class Session:
         self._looked_s = -math.inf
         self._callback_count = 0
         self._checked_hello: dict[str, Any] | None = None
-        self.closed = False
+
+    def __enter__(self) -> None:
+        """Begin a blocking call; `SharedSession` takes its lock here."""
+
+    def __exit__(self, *_: object) -> None:
+        """End a blocking call."""
+
+    def _follow_fork(self) -> None:
+        """In a forked process, start again under a new id; requests and listeners stay with the parent."""
+        if self._pid == os.getpid() or self.closed:
+            return
+        error = CallerError(
+            "a request or listener from before a fork belongs to the parent process",
+            remedy="Publish or listen again in this process.",
+        )
+        self.connection.close(error, time.monotonic())
+        for listener in self._listeners.values():
+            listener.abandon(error)
+        _inherited.append(self._transport)
+        waits_for_quota = self.connection.waits_for_quota
+        self._connect()
+        self.connection.waits_for_quota = waits_for_quota
 
     def close(self) -> None:
         """Close the socket; the cluster forgets listeners whose connection is gone."""
@@ -104,6 +132,7 @@ class Session:
             self.connection.hello_error = None
             self._do(self.connection.probe(start_s))
             await self._pump(lambda: self._greeted(start_s), start_s + self.timeout_s)
+            self._check_open()
             if self.connection.hello_error is not None:
                 raise self.connection.hello_error
         if self.connection.hello is None:
@@ -172,14 +201,14 @@ class Session:
         key = (owner, durable)
         watch = HeartbeatMonitor(self.connection, key, self.timeout_s, on_silence, on_return)
         listener = kind(owner, timeout_s, watch, self._wait_for_notification, self._stop_listening)
-        listener.on_notification = on_notification
+        listener.on_notification, listener.guard = on_notification, self
         listener.takes_records = durable is None and self._way != "unicast"
         previous = self._listeners.get(key)
         self._listeners[key] = listener  # before the answer, which notifications may follow at once
         try:
             await self.ask(Op.LISTEN, listener.listen_fields)
         except BaseException:
-            self._listeners.pop(key)
+            self._listeners.pop(key, None)
             if previous is not None:
                 self._listeners[key] = previous
             raise
@@ -268,14 +297,18 @@ class Session:
 
     async def _pump(self, done: Callable[[], bool], deadline_s: float) -> None:
         """Handle messages and timers until `done` or the deadline, then run callbacks."""
-        while not done():
+        while not done() and not self.closed:
             self._turn()
             now_s = time.monotonic()
             if now_s >= deadline_s or done():
                 break
             wake_s = min(self._wake_at_s(), deadline_s, now_s + HEARTBEAT_S)
-            self._transport.wait(wake_s - now_s)
+            self._wait(done, wake_s - now_s)
         self._run_callbacks()
+
+    def _wait(self, done: Callable[[], bool], timeout_s: float) -> None:
+        """Block until a message may have arrived or `done` may hold."""
+        self._transport.wait(timeout_s)
 
     def _turn(self) -> None:
         """Read messages before handling timeouts: replies may have queued up between calls."""
@@ -315,7 +348,7 @@ class Session:
         self._transport.close()
 
     def _do(self, instructions: Instructions) -> None:
-        if instructions is NOTHING:
+        if instructions is NOTHING or self.closed:
             return
         if instructions.reconnect:
             if (refusal := self._transport.refusal()) is not None:
@@ -374,6 +407,7 @@ class Session:
                 self._note(listener)
 
     def _check_open(self) -> None:
+        self._follow_fork()
         if self.closed:
             raise _closed()
 

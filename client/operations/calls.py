@@ -49,8 +49,17 @@ class Calls(AccountCalls, AdminCalls, PreviewCalls, SchemaCalls):
 
     def __init__(self, session: Session, publisher: str | None) -> None:
         self._session = session
-        self.publisher = publisher if publisher is not None else session.client_id
+        self._publisher = publisher
         self._catalogue = CatalogueCalls(session)
+
+    @property
+    def publisher(self) -> str:
+        """The publisher name of this client's batches."""
+        return self._session.client_id if self._publisher is None else self._publisher
+
+    @publisher.setter
+    def publisher(self, name: str) -> None:
+        self._publisher = name
 
     # -- the catalogue -----------------------------------------------------------------------------
 
@@ -384,6 +393,8 @@ def endpoint_of(data_dir: str | os.PathLike[str] | None, endpoint: str | None) -
     """Return the endpoint that is given, or that of the cluster on a data directory."""
     if endpoint is not None:
         return endpoint
+    if isinstance(data_dir, str) and data_dir.startswith(("tcp://", "ipc://")):
+        return data_dir
     return client_endpoint(default_data_dir() if data_dir is None else data_dir)
 
 

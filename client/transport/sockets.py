@@ -6,6 +6,7 @@ unanswered requests, so a full queue and a lost connection are handled alike.
 
 from __future__ import annotations
 
+import errno
 import os
 import select
 import time
@@ -104,7 +105,7 @@ class Transport:
             left_s = end_s - time.monotonic()
             if left_s <= 0.0:
                 return False
-            _wait_for(self.descriptor, left_s)
+            wait_for([self.descriptor], left_s)
         return True
 
     @property
@@ -195,11 +196,17 @@ class Transport:
         return socket
 
 
-def _wait_for(descriptor: int, timeout_s: float) -> None:
-    """Wait until a descriptor is readable, to the microsecond where `select` can take it."""
-    if descriptor < SELECT_DESCRIPTORS_MAX:
-        select.select([descriptor], (), (), timeout_s)
-    else:
+def wait_for(descriptors: list[int], timeout_s: float) -> list[int]:
+    """Wait for readable descriptors and return them; exact to the microsecond where `select` applies."""
+    timeout_s = max(timeout_s, 0.0)
+    if max(descriptors) >= SELECT_DESCRIPTORS_MAX:
         poller = select.poll()
-        poller.register(descriptor, select.POLLIN)
-        poller.poll(timeout_s * 1_000)  # rounded up
+        for descriptor in descriptors:
+            poller.register(descriptor, select.POLLIN)
+        return [descriptor for descriptor, _ in poller.poll(timeout_s * 1_000)]  # rounded up
+    try:
+        return select.select(descriptors, (), (), timeout_s)[0]
+    except OSError as error:
+        if error.errno != errno.EBADF:  # another thread may have replaced the socket
+            raise
+        return []

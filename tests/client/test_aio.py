@@ -53,6 +53,7 @@ OTHER_TYPES = (("AsyncGenerator[", "Iterator["), (", None]", "]"), ("Async", "")
 
 def surface(kind: type) -> dict[str, Any]:
     public = {name: getattr(kind, name) for name in dir(kind) if not name.startswith("_")}
+    public = {name: member for name, member in public.items() if callable(member)}
     entered = ("__init__", "__enter__", "__exit__", "__aenter__", "__aexit__")
     return public | {name: getattr(kind, name) for name in entered if hasattr(kind, name)}
 
