@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import zmq
 
+from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
 from pubsub_cluster.coordinator.transport.peers import (
     KEY,
     LOCAL,
@@ -26,7 +27,7 @@ from pubsub_cluster.coordinator.transport.sockets import (
     COPIED_SIZE_BYTES_MAX,
     LAST,
     NOT_LAST,
-    bind,
+    bind_gated,
     readable,
     receive,
 )
@@ -77,7 +78,8 @@ class Frontend:
     ) -> None:
         self._limits, self._is_valid = limits, is_valid
         self.socket = _router(limits)
-        bind(self.socket, endpoints)
+        self._gate = bind_gated(self.socket, endpoints)
+        self._tcp_gate: ConnectionGate | None = None
         self.sockets = [self.socket]  # to poll
         self._socket_of = {LOCAL: self.socket, TOKEN: self.socket}  # by kind of credential
         self._tcp: zmq.Socket[bytes] | None = None
@@ -104,7 +106,7 @@ class Frontend:
             socket.setsockopt(zmq.CURVE_SERVER, 1)
             socket.setsockopt(zmq.CURVE_SECRETKEY, server_key)
             socket.setsockopt(zmq.ZAP_DOMAIN, b"pubsub-cluster")
-        bind(socket, [endpoint])
+        self._tcp_gate = bind_gated(socket, [endpoint])
         self._socket_of[OPEN_TCP if server_key is None else KEY] = socket
         self.sockets.append(socket)
 
@@ -209,9 +211,12 @@ class Frontend:
     def close(self) -> None:
         """Close the sockets; messages still unsent after 200 ms are dropped."""
         self._close_tcp(linger_ms=200)
+        self._gate.close()
         self.socket.context.destroy(linger=200)
 
     def _close_tcp(self, linger_ms: int) -> None:
+        if self._tcp_gate is not None:
+            self._tcp_gate.close()
         if self._tcp is not None:
             self._tcp.context.destroy(linger=linger_ms)
         self._tcp = self._keys = None

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import zmq
 
+from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate, listening_descriptors
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
@@ -45,6 +46,13 @@ def check_bindable(endpoint: str) -> None:
     """Raise `StartError` if `bind` would."""
     with zmq.Context() as context, context.socket(zmq.ROUTER) as socket:
         bind(socket, [endpoint])
+
+
+def bind_gated(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> ConnectionGate:
+    """Like `bind`, but limit the number of connections. Close the gate before the socket."""
+    before = listening_descriptors()
+    bind(socket, endpoints)
+    return ConnectionGate(listening_descriptors() - before)
 
 
 def readable(socket: zmq.Socket[bytes]) -> bool:

@@ -12,7 +12,8 @@ from collections.abc import Iterator, Sequence
 
 import zmq
 
-from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, bind
+from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
+from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, bind_gated
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.protocol.multicast import token_of, wake_topic, whole_topic
 from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
@@ -52,8 +53,10 @@ class Broadcast:
         self.socket.setsockopt(zmq.LINGER, 0)
         self.socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         self.socket.setsockopt(zmq.MAXMSGSIZE, SUBSCRIPTION_SIZE_BYTES_MAX)
+        self._gates: list[ConnectionGate] = []
         try:
-            bind(self.socket, endpoints)
+            for endpoint in endpoints:
+                self._gates.append(bind_gated(self.socket, [endpoint]))
         except BaseException:
             self.close()
             raise
@@ -113,11 +116,14 @@ class Broadcast:
     def close_tcp(self) -> None:
         """Close the TCP port, which was bound last, and disconnect its subscribers."""
         if self._last_bound.startswith("tcp://"):
+            self._gates.pop().close()
             self.socket.unbind(self._last_bound)
             self._last_bound = self.endpoint
 
     def close(self) -> None:
         """Close the socket and remove the ring."""
+        for gate in self._gates:
+            gate.close()
         self.socket.close(linger=0)
         self._context.term()
         self.ring.close()
