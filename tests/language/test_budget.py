@@ -1,0 +1,70 @@
+"""Budgets refuse expensive new subscriptions, but neither stored ones nor real rules."""
+
+from __future__ import annotations
+
+import tracemalloc
+from typing import Any
+
+import msgspec
+import pytest
+
+from pubsub_cluster import Engine
+from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
+from pubsub_cluster.language import budget
+from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.subscription import ExpressionReader, compile_within_budget
+from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from tests.support.input_fuzz import TARGETS, fuzz
+from tests.support.shared_data import needs_rules, sigma_rule_set
+
+LIMITS = Limits(nodes_per_subscription_max=100, string_size_bytes_max=1_000)
+EXPENSIVE = {
+    "pattern_cost_max": " OR ".join(rf't MATCHES "\\pL{{3}}{n}"' for n in range(4)),
+    "expanded_size_max": {"attr": "s", "op": "in", "value": [{"$str": [["x", 990 + n]]} for n in range(9)]},
+    "nodes_per_subscription_max": " OR ".join(["(" * 50 + "a = 1" + ")" * 50] * 50),
+}
+
+
+@pytest.mark.parametrize(("name", "expression"), EXPENSIVE.items(), ids=list(EXPENSIVE))
+def test_only_new_subscriptions_are_refused(
+    name: str, expression: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "PATTERN_COST_MAX", 10_000)
+    engine = Engine(limits=LIMITS)
+    for _ in range(3):  # caches must not let it through in the end
+        with pytest.raises(LimitError) as caught:
+            engine.subscribe(expression)
+        assert caught.value.fields["limit_name"] == name
+    assert ExpressionReader(limits=LIMITS).form_of(msgspec.json.encode(expression)).predicates
+
+
+def test_a_long_string_is_parsed_in_little_memory() -> None:
+    text = f's = "{"x" * 1_000_000}"'
+    tracemalloc.start()
+    try:
+        parse_text(text)
+        assert tracemalloc.get_traced_memory()[1] < 10 * len(text)
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("name", TARGETS)
+def test_damaged_input_raises_only_typed_errors(name: str) -> None:
+    outcomes = fuzz(TARGETS[name], 1_000, seed=1)
+    assert 0 < outcomes["accepted"] < 1_000
+
+
+@needs_rules
+@pytest.mark.long
+@pytest.mark.xdist_group("sigma")
+def test_sigma_rules_need_a_fraction_of_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "PATTERN_COST_MAX", budget.PATTERN_COST_MAX // 5)
+    monkeypatch.setattr(budget, "TOKENS_PER_NODE", budget.TOKENS_PER_NODE // 4)
+    for rule in sigma_rule_set().rules:
+        for written in (format_text, expression_to_json):
+            expression = msgspec.json.encode(written(rule.expression))
+            outcome = Outcome(compile_within_budget(expression, EMPTY_SCHEMA, Limits()))
+            assert msgspec.msgpack.decode(msgspec.msgpack.encode(outcome), type=Outcome) == outcome
