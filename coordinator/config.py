@@ -12,6 +12,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
 from pubsub_cluster.protocol.paths import records_endpoint
 from pubsub_cluster.system.entry_points import engine_plugin
+from pubsub_cluster.workers.messages import BATCH_DEADLINE_S
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
@@ -22,6 +23,7 @@ MINIMUMS: dict[str, float] = {
     "result_slot_bytes": 4_096,
     "retune_interval_s": 0.0,
     "task_timeout_s": 0.1,
+    "batch_deadline_s": 0.1,
     "worker_silence_s": 2.0,  # idle workers send a heartbeat every second
     "partitions": 1,
     "self_check_rows": 0,
@@ -67,6 +69,8 @@ class ClusterConfig:
         Size in bytes of each buffer in which a worker returns matches. Larger results are paged.
     retune_interval_s : float
         Minimum number of seconds between index rebuilds triggered only by new event statistics.
+    batch_deadline_s : float
+        CPU seconds per shard after which a batch with slow patterns is refused.
     task_timeout_s : float
         Seconds without a response after which a busy worker is restarted.
     worker_silence_s : float
@@ -135,6 +139,7 @@ class ClusterConfig:
     listen: str | None = None
     engine: str = LAYOUT_ENGINE
     layout: Path | None = None
+    batch_deadline_s: float = BATCH_DEADLINE_S
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:

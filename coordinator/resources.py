@@ -215,6 +215,7 @@ class Resources:
             schema.to_json(),
             asdict(self.config.limits),
             self.config.engine,
+            min(self.config.batch_deadline_s, self.config.task_timeout_s),
         )
 
     def tuner_setup(self, schema: Schema) -> tuner_wire.TunerSetup:

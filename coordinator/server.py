@@ -547,6 +547,10 @@ class Coordinator:
                 return given_up + self.scheduler.layout_refused(worker_idx, generation, now_s)
             case worker_wire.TaskFailed(task_id, error):
                 return self.scheduler.task_failed(worker_idx, task_id, error_from_dict(error), now_s)
+            case worker_wire.TaskParked(task_id):
+                return self.scheduler.task_parked(worker_idx, task_id, now_s)
+            case worker_wire.TaskReady(task_id):
+                return self.scheduler.task_ready(worker_idx, task_id, now_s)
             case worker_wire.Observed():
                 self.layouts.observed(self.scheduler.workers[worker_idx].shard_idx, message)
                 return []

@@ -33,7 +33,7 @@ class Limits:
     nodes_per_subscription_max : int
         Connectives and predicates of one expression (list members count, the size of its DNF never does).
     nesting_depth_max : int
-        Levels of connectives in an expression, and of objects and arrays in an event.
+        Levels of connectives in an expression, and of objects and arrays inside an event's own object.
     clauses_max : int
         Up to this many clauses a subscription is stored as clauses, beyond it as a Boolean program.
     attributes_per_event_max : int

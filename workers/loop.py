@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import gc
 import logging
 import os
 import time
 from collections.abc import Iterator
-from typing import Any
+from functools import partial
+from typing import Any, TypeAlias
 
+import msgspec
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.errors import ClusterError, PubSubError
+from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
+from pubsub_cluster.language.errors import ClusterError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
@@ -29,7 +35,9 @@ from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
+from pubsub_cluster.workers.matching.pieces import match_in_pieces
 from pubsub_cluster.workers.pages import PageSpan, cut_pages
+from pubsub_cluster.workers.slow_task import SlowTask
 from pubsub_cluster.workers.state import (
     Action,
     Configure,
@@ -42,6 +50,7 @@ from pubsub_cluster.workers.state import (
     WorkerMachine,
     WritePage,
 )
+from pubsub_cluster.workers.strings.relevance import PatternUse, skipped
 from pubsub_cluster.workers.swap import SwapWork
 
 LOOKUPS_REPORTED_MAX = 256
@@ -49,7 +58,12 @@ OBSERVE_INTERVAL_US = 1_000_000
 COUNT_INTERVAL_US = 10_000
 OBSERVED_EVENTS = 16
 HEARTBEAT_S = 1.0
+SLICE_S, SHARED_SLICE_S = 0.5, 0.02
+"""Time in pattern tests after which a task is parked: with one publisher, and with several."""
+CANDIDATES_MIN = 1 << 20  # room for one event's invisible matches, however low the match limit is
 log = logging.getLogger("pubsub_cluster.worker")
+
+Matched: TypeAlias = tuple[MatchResult, dict[str, Any]]  # with the fields of the first page
 
 
 class Answer:
@@ -88,6 +102,8 @@ class WorkerLoop:
         self._socket.connect(endpoint)
         self._machine = WorkerMachine()
         self._answers: dict[int, Answer] = {}
+        self._parked: dict[int, SlowTask] = {}
+        self._finished: dict[int, SlowTask] = {}
         self._swap = SwapWork()
         self._running = True
         self._observe_at_us = 0
@@ -101,8 +117,10 @@ class WorkerLoop:
         keep_memory()
         self._send(wire.Hello(self._worker_idx, os.getpid()))
         while self._running:
+            if self._parked and not self._wait_with_parked():
+                continue
             try:
-                body = self._socket.recv(zmq.NOBLOCK if self._swap.is_pending else 0)
+                body = self._socket.recv(zmq.NOBLOCK if self._swap.is_pending or self._parked else 0)
             except zmq.Again:  # no message is waiting
                 self._heartbeat()
                 self._unmap(self._swap.idle(self._forget_pages))
@@ -111,8 +129,23 @@ class WorkerLoop:
                     self._do(action)
             for attached in self._swap.work():
                 self._send(attached)
+        for slow in (self._parked | self._finished).values():
+            slow.kill()
         self._context.destroy(linger=0)
         return 0
+
+    def _wait_with_parked(self) -> bool:
+        """Wait for a message or a parked task's output; return False if there was only output."""
+        poller = zmq.Poller()
+        poller.register(self._socket, zmq.POLLIN)
+        for slow in self._parked.values():
+            poller.register(slow.descriptor, zmq.POLLIN)
+        ready = dict(poller.poll(0 if self._swap.is_pending else int(HEARTBEAT_S * 1_000)))
+        for task_id, slow in list(self._parked.items()):
+            if slow.descriptor in ready and slow.read():
+                self._finished[task_id] = self._parked.pop(task_id)
+                self._send(wire.TaskReady(task_id))
+        return not ready or self._socket in ready
 
     def _heartbeat(self) -> None:
         """Send a heartbeat, throttled during a swap, and release freed memory when idle."""
@@ -193,7 +226,9 @@ class WorkerLoop:
 
     def _warm_up(self) -> None:
         catalogue = self._catalogues.of(EMPTY_GENERATION)
-        self._engine = _engine(catalogue.reader, self._schema, self._limits, self._setup.engine)
+        candidates_max = max(self._limits.matches_per_batch_max, CANDIDATES_MIN)
+        limits = dataclasses.replace(self._limits, matches_per_batch_max=candidates_max)
+        self._engine = _engine(catalogue.reader, self._schema, limits, self._setup.engine)
         self._engine.warm_up()
         catalogue.visibility.warm_up()
 
@@ -203,55 +238,117 @@ class WorkerLoop:
         self._counters.begin(0)
 
     def _answer(self, task: wire.Task) -> None:
-        started_us = now_us()
         try:
-            header, buffers = self._slab.read(task.chunk_idx)
-            counts = CatalogueCounts(*task.counts)
-            catalogue = self._catalogues.of(task.generation)
-            batch = self._engine.read(header, buffers, counts, catalogue.reader)
-            if batch.fallback_count and self._setup.shard_idx == 0:  # every shard reads the same events
-                self._counters.add("fallback_events", batch.fallback_count)
-            if catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header:
-                batch.set_tenants(event_tenants(header))
-            refused = batch.refused
-            decoded_us = now_us()
-            self._swap.note_batch(catalogue.name, counts, task.version)
-            result = self._engine.match_batch(
-                batch,
-                task.generation,
-                counts,
-                self._setup.shard_idx,
-                self._setup.shard_count,
-                task.version,
-            )
-            result = catalogue.visibility.keep(result, counts, task.version, task.now_us, refused)
-            if batch.tenants is not None:
-                result = catalogue.visibility.keep_tenants(result, batch.tenants)
-            matched_us = now_us()
-            if matched_us >= self._observe_at_us and task.generation:
-                self._observe_at_us = matched_us + OBSERVE_INTERVAL_US
-                self._observe(batch, task.generation)
+            slow = self._finished.pop(task.task_id, None)
+            matched = self._match_or_park(task) if slow is None else self._collect(task, slow)
         except Exception as error:  # fail the batch, not the worker
             if not isinstance(error, PubSubError):
                 log.exception("task %d failed", task.task_id)
             self._machine.failed(task.task_id)
             self._send(wire.TaskFailed(task.task_id, error_body(error)))
             return
-        first_page = {
-            "refused": {event_idx: error.to_dict() for event_idx, error in refused.items()},
+        if matched is None:
+            self._machine.failed(task.task_id)
+            self._send(wire.TaskParked(task.task_id))
+            return
+        result, first_page = matched
+        pages = cut_pages(result.event_offsets, self._slots.page_rows_max, self._slots.page_events_max)
+        self._answers[task.task_id] = Answer(result, pages, first_page)
+        for action in self._machine.matched(task.task_id, len(pages)):
+            self._do(action)
+        self._counters.add("tasks", 1)
+        self._counters.add("events", len(result.event_offsets) - 1)
+        if (at_us := now_us()) >= self._count_at_us:
+            self._count_busy(at_us)
+
+    def _match_or_park(self, task: wire.Task) -> Matched | None:
+        try:
+            with TimeSlice(SLICE_S if task.sharing is wire.Sharing.NOBODY else SHARED_SLICE_S):
+                return self._matched(task, reports=True)
+        except OutOfTime as step:
+            if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
+                raise ClusterError("a coalesced batch is slow") from None
+            work = partial(self._encoded, task)
+            self._parked[task.task_id] = SlowTask(work, str(step), self._setup.batch_deadline_s)
+            return None
+
+    def _collect(self, task: wire.Task, slow: SlowTask) -> Matched:
+        try:
+            output = slow.result()
+        except LimitError as error:
+            tenants = self._catalogues.of(task.generation).visibility.tenants
+            if tenants.follow(0) or TENANTS_FIELD in self._slab.read(task.chunk_idx)[0]:
+                error.seen = error.seen if self._patterns(task).uses(error.seen) else None  # may be another's
+            raise
+        return _decoded(output)
+
+    def _patterns(self, task: wire.Task) -> PatternUse:
+        """Return the patterns of the live subscriptions of the task's tenant."""
+        catalogue, counts = self._catalogues.of(task.generation), CatalogueCounts(*task.counts)
+        tenants = catalogue.visibility.tenants
+        tenants.follow(counts.owners)
+        is_own = np.isin(
+            tenants.of(np.arange(counts.rows)), event_tenants(self._slab.read(task.chunk_idx)[0])
+        )
+        removed = catalogue.reader.columns.removed_version[: counts.rows]
+        return PatternUse(catalogue.reader, counts, is_own & ((removed == 0) | (removed > task.version)))
+
+    def _encoded(self, task: wire.Task) -> bytes:
+        """Match in a fork, which must not use the socket or the counters; the inverse is `_decoded`."""
+        skipped.set(self._patterns(task).unused())
+        try:
+            result, first_page = self._matched(task, reports=False)
+        except PubSubError as error:
+            return msgspec.msgpack.encode(error.to_dict())
+        rows = result.rows.astype(np.int32, copy=False)
+        return msgspec.msgpack.encode([result.event_offsets.tobytes(), rows.tobytes(), first_page])
+
+    def _matched(self, task: wire.Task, reports: bool) -> Matched:
+        started_us, engine, setup = now_us(), self._engine, self._setup
+        header, buffers = self._slab.read(task.chunk_idx)
+        counts = CatalogueCounts(*task.counts)
+        catalogue = self._catalogues.of(task.generation)
+        has_tenants = catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header
+
+        def visible(events: EventBatch, first: int = 0) -> MatchResult:
+            if has_tenants:
+                events.set_tenants(event_tenants(header)[first : first + events.event_count])
+            shard = setup.shard_idx, setup.shard_count
+            found = engine.match_batch(events, task.generation, counts, *shard, task.version)
+            found = catalogue.visibility.keep(found, counts, task.version, task.now_us, events.refused)
+            return (
+                found if events.tenants is None else catalogue.visibility.keep_tenants(found, events.tenants)
+            )
+
+        batch = engine.read(header, buffers, counts, catalogue.reader)
+        if reports and batch.fallback_count and setup.shard_idx == 0:  # every shard reads the same events
+            self._counters.add("fallback_events", batch.fallback_count)
+        refused = {event_idx: error.to_dict() for event_idx, error in batch.refused.items()}
+        decoded_us = now_us()
+        self._swap.note_batch(catalogue.name, counts, task.version)
+        try:
+            result = visible(batch)
+        except LimitError as error:
+            reports = False  # the next read invalidates `batch`
+            result = match_in_pieces(
+                lambda piece, first: visible(
+                    engine.read(piece.header, piece.buffers, counts, catalogue.reader), first
+                ),
+                Payload(header, list(buffers), {}),
+                error,
+                self._limits.matches_per_batch_max,
+            )
+        matched_us = now_us()
+        if reports and matched_us >= self._observe_at_us and task.generation:
+            self._observe_at_us = matched_us + OBSERVE_INTERVAL_US
+            with contextlib.suppress(OutOfTime):
+                self._observe(batch, task.generation)
+        return result, {
+            "refused": refused,
             "decode_us": decoded_us - started_us,
             "base_us": matched_us - decoded_us - result.delta_us,
             "delta_us": result.delta_us,
         }
-        pages = cut_pages(result.event_offsets, self._slots.page_rows_max, self._slots.page_events_max)
-        self._answers[task.task_id] = Answer(result, pages, first_page)
-        event_count = batch.event_count  # read it now: the chunk is reused after the reply
-        for action in self._machine.matched(task.task_id, len(pages)):
-            self._do(action)
-        self._counters.add("tasks", 1)
-        self._counters.add("events", event_count)
-        if matched_us >= self._count_at_us:
-            self._count_busy(matched_us)
 
     def _count_busy(self, at_us: int) -> None:
         """Update the CPU time counter. Reading the clock takes microseconds, so callers throttle this."""
@@ -278,6 +375,14 @@ class WorkerLoop:
     @fault_point("worker.send")
     def _send(self, message: wire.FromWorker) -> None:
         self._socket.send(wire.encode(message))
+
+
+def _decoded(output: bytes) -> Matched:
+    found = msgspec.msgpack.decode(output)
+    if isinstance(found, dict):
+        raise error_from_dict(found)
+    offsets, rows, first_page = found
+    return MatchResult(np.frombuffer(offsets, np.int64), np.frombuffer(rows, np.int32)), first_page
 
 
 def _engine(catalogue: CatalogueReader, schema: Schema, limits: Limits, name: str) -> MatchEngine:

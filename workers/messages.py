@@ -6,9 +6,12 @@ a restarted worker needs no history. A segment is fully written before a message
 
 from __future__ import annotations
 
+import enum
 from typing import Any, TypeAlias
 
 import msgspec
+
+BATCH_DEADLINE_S = 8.0  # within a client's default timeout
 
 Counts: TypeAlias = tuple[int, ...]
 AttributeLookup: TypeAlias = tuple[str, str, int, str, int]
@@ -40,6 +43,7 @@ class Setup(msgspec.Struct, tag="setup", frozen=True):
     schema: dict[str, Any]
     limits: dict[str, int]
     engine: str = "layout"
+    batch_deadline_s: float = BATCH_DEADLINE_S
 
 
 class AttachLayout(msgspec.Struct, tag="attach", frozen=True):
@@ -67,6 +71,14 @@ class SchemaExtended(msgspec.Struct, tag="schema", frozen=True):
     schema: dict[str, Any]
 
 
+class Sharing(enum.Enum):
+    """Who would wait if a task were slow."""
+
+    NOBODY = 0
+    CLUSTER = 1  # other publishers are active
+    BATCH = 2  # the batch itself has events of several publishers
+
+
 class Task(msgspec.Struct, tag="task", frozen=True):
     """Coordinator: match the batch in `chunk_idx` at this version and time, and write to `slot_idx`."""
 
@@ -77,6 +89,7 @@ class Task(msgspec.Struct, tag="task", frozen=True):
     now_us: int
     chunk_idx: int
     slot_idx: int
+    sharing: Sharing = Sharing.NOBODY
 
 
 class Continue(msgspec.Struct, tag="continue", frozen=True):
@@ -148,13 +161,34 @@ class TaskFailed(msgspec.Struct, tag="failed", frozen=True):
     error: dict[str, Any]
 
 
+class TaskParked(msgspec.Struct, tag="parked", frozen=True):
+    """Worker: the task is slow and goes on in a fork; its result slot is free for others."""
+
+    task_id: int
+
+
+class TaskReady(msgspec.Struct, tag="task_ready", frozen=True):
+    """Worker: a parked task has finished; send it again with a result slot."""
+
+    task_id: int
+
+
 class Heartbeat(msgspec.Struct, tag="heartbeat", frozen=True):
     """Worker: alive and idle."""
 
 
 ToWorker: TypeAlias = Setup | SchemaExtended | AttachLayout | DropLayout | Task | Continue | Forget | Shutdown
 FromWorker: TypeAlias = (
-    Hello | Ready | LayoutAttached | LayoutRefused | Page | Observed | TaskFailed | Heartbeat
+    Hello
+    | Ready
+    | LayoutAttached
+    | LayoutRefused
+    | Page
+    | Observed
+    | TaskFailed
+    | TaskParked
+    | TaskReady
+    | Heartbeat
 )
 
 encode = msgspec.msgpack.encode

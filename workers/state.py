@@ -118,7 +118,7 @@ class WorkerMachine:
         return self._next_page(task_id)
 
     def failed(self, task_id: int) -> None:
-        """The task ended in an error, which the caller reports."""
+        """The task failed or was parked, which the caller reports."""
         del self._answers[task_id]
 
     def _next_page(self, task_id: int) -> list[Action]:

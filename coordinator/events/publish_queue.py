@@ -176,6 +176,16 @@ class PublishQueue:
         self._size_bytes -= sum([publication.size_bytes for publication in group])
         return group
 
+    def take_except(self, publishers: set[str]) -> list[Publication]:
+        """Like `take`, but pass over some publishers; empty if only they are waiting."""
+        lines = {name: self._waiting.pop(name) for name in publishers if name in self._waiting}
+        returned = [one for one in self._returned if one.key[1] in publishers]
+        self._returned = deque(one for one in self._returned if one.key[1] not in publishers)
+        group = self.take() if self._returned or self._waiting else []
+        self._waiting.update(lines)
+        self._returned += returned
+        return group
+
     def _next_group(self) -> list[Publication]:
         lines = self._waiting
         first = next(iter(lines.values()))[0]

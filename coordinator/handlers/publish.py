@@ -33,7 +33,9 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, 
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
+from pubsub_cluster.workers.messages import Sharing
 
+SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
 
 
@@ -59,7 +61,8 @@ class PublishHandler:
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self.recent: dict[str, RecentEvents] = defaultdict(RecentEvents)  # by tenant
-        self._accepted_s = -math.inf
+        self._accepted_s = self._shared_until_s = -math.inf
+        self._last_publisher = ""
 
     @property
     def idle(self) -> bool:
@@ -107,7 +110,11 @@ class PublishHandler:
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity; reply with an error on failure."""
         while len(self.publish_queue) and self.batches.has_chunk and self.scheduler.has_room:
-            group = self.publish_queue.take()
+            # Publishers with a slow batch wait for it, or they would take every chunk.
+            slow = {self.batches.open[number].group[0].key[1] for number in self.scheduler.slow_batches}
+            group = self.publish_queue.take_except(slow) if slow else self.publish_queue.take()
+            if not group:
+                return
             try:
                 self._place(group, now_s)
             except PubSubError as error:
@@ -123,7 +130,9 @@ class PublishHandler:
         chunk_idx = self.batches.place(group)
         generation, now_us = scheduler.current, self.batches.time_of(group)
         moment = (counts, version, now_us)
-        batch_no, instructions = scheduler.batch_accepted(moment, chunk_idx, now_s, len(group) > 1, line)
+        batch_no, instructions = scheduler.batch_accepted(
+            moment, chunk_idx, now_s, len(group) > 1, line, self._sharing(group, now_s)
+        )
         event_count = sum([publication.form.event_count for publication in group])
         reader = self.resources.catalogue_reader
         self.batches.open[batch_no] = OpenBatch(
@@ -132,6 +141,16 @@ class PublishHandler:
         if self.retained.active:
             self.retained.placed(batch_no, group)
         self.carry_out(instructions)
+
+    def _sharing(self, group: list[Publication], now_s: float) -> Sharing:
+        publisher = group[0].key[1]
+        is_mixed = len(group) > 1 and any(publication.key[1] != publisher for publication in group)
+        if is_mixed or self._last_publisher not in (publisher, ""):
+            self._shared_until_s = now_s + SHARED_S
+        self._last_publisher = publisher
+        if is_mixed:
+            return Sharing.BATCH
+        return Sharing.CLUSTER if now_s < self._shared_until_s else Sharing.NOBODY
 
     def done(self, batch_no: int) -> None:
         """Finish a fully matched batch: merge, notify, reply, then release or sample its chunk."""

@@ -8,6 +8,7 @@ explore any interleaving. The invariants:
   Waiting tasks are served round-robin by publisher.
 - A dead worker's tasks are requeued. The task it recorded in shared memory is the suspect, and a batch
   suspected in two deaths on one shard is refused as poison.
+- A slow task is *parked*: it stays with its worker but gives up its result slot until it is ready.
 - Changing the shard count starts a new pool, which becomes active when all its workers are ready.
 - A generation becomes current when every ready worker has mapped it. One built over a new catalogue segment
   (an *epoch*) is also held until the coordinator releases it.
@@ -72,6 +73,8 @@ class Scheduler(Generations):
         self.pool_manager = PoolManager(shards, replicas)
         super().__init__(self.pool_manager.workers, catalogue)
         self.batches: dict[int, Batch] = {}
+        self.slow_batches: set[int] = set()  # a task of these was parked
+        self._resuming: list[tuple[Worker, int]] = []  # parked tasks that are ready and need a slot
         self._next_task_id = 1
         self._next_batch_no = 1
 
@@ -280,6 +283,7 @@ class Scheduler(Generations):
         now_s: float,
         is_group: bool = False,
         line: str | None = None,
+        sharing: wire.Sharing = wire.Sharing.NOBODY,
     ) -> tuple[int, list[Instruction]]:
         """Queue a batch bound to `moment` (counts, version, time); return its number and instructions.
 
@@ -289,7 +293,9 @@ class Scheduler(Generations):
         self._next_batch_no += 1
         pool = self.pool_manager.pool
         shards = set(range(pool.shards))
-        self.batches[batch_no] = Batch(batch_no, pool, self.current, moment, chunk_idx, shards, is_group)
+        self.batches[batch_no] = Batch(
+            batch_no, pool, self.current, moment, chunk_idx, shards, is_group, sharing
+        )
         self.generations[self.current].bound_batches += 1
         pool.bound_batches += 1
         for queue in pool.queues:
@@ -345,6 +351,31 @@ class Scheduler(Generations):
         batch.error = batch.error or error
         return self._finish_if_over(run.batch_no) + self._schedule(now_s)
 
+    def task_parked(self, worker_idx: int, task_id: int, now_s: float) -> list[Instruction]:
+        """Give a slow task's result slot to the next task."""
+        if (run := self.run_of(worker_idx, task_id)) is not None:
+            self.workers[worker_idx].free_slots.append(run.slot_idx)
+            self.slow_batches.add(run.batch_no)
+        return self._schedule(now_s)
+
+    def task_ready(self, worker_idx: int, task_id: int, now_s: float) -> list[Instruction]:
+        """Give a parked task its worker's next free result slot."""
+        self._resuming.append((self.workers[worker_idx], task_id))
+        return self._schedule(now_s)
+
+    def _resume(self) -> list[Instruction]:
+        out: list[Instruction] = []
+        waiting, self._resuming = self._resuming, []
+        for worker, task_id in waiting:
+            if (run := worker.running.get(task_id)) is None:  # the worker has died
+                continue
+            if worker.free_slots:
+                run.slot_idx = worker.free_slots.pop()
+                out.append(_task(worker, run, self.batches[run.batch_no]))
+            else:
+                self._resuming.append((worker, task_id))
+        return out
+
     def _end_run(self, worker: Worker, run: TaskAttempt) -> None:
         del worker.running[run.task_id]
         worker.free_slots.append(run.slot_idx)
@@ -361,12 +392,13 @@ class Scheduler(Generations):
         if batch.waiting or batch.running:
             return []
         del self.batches[batch_no]
+        self.slow_batches.discard(batch_no)
         self.generations[batch.generation].bound_batches -= 1
         batch.pool.bound_batches -= 1
         return [_verdict(batch), *self._retire()]
 
     def _schedule(self, now_s: float) -> list[Instruction]:
-        out: list[Instruction] = []
+        out = self._resume() if self._resuming else []
         for pool in self.pool_manager.pools:
             for shard_idx, queue in enumerate(pool.queues):
                 while queue:
@@ -386,8 +418,14 @@ class Scheduler(Generations):
         worker.running[run.task_id] = run
         batch.waiting.discard(worker.shard_idx)
         batch.running.add(worker.shard_idx)
-        task = wire.Task(run.task_id, batch.generation, *batch.moment, batch.chunk_idx, run.slot_idx)
-        return SendWorker(worker.worker_idx, task)
+        return _task(worker, run, batch)
+
+
+def _task(worker: Worker, run: TaskAttempt, batch: Batch) -> SendWorker:
+    task = wire.Task(
+        run.task_id, batch.generation, *batch.moment, batch.chunk_idx, run.slot_idx, batch.sharing
+    )
+    return SendWorker(worker.worker_idx, task)
 
 
 def _verdict(batch: Batch) -> Instruction:

@@ -14,7 +14,7 @@ import msgspec
 
 from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
 from pubsub_cluster.language.errors import BusyError, PubSubError
-from pubsub_cluster.workers.messages import Counts
+from pubsub_cluster.workers.messages import Counts, Sharing
 
 HISTORY_LENGTH = 64
 LEAVING_RETRY_AFTER_S = 0.1
@@ -222,6 +222,7 @@ class Batch(msgspec.Struct):
     chunk_idx: int
     waiting: set[int]
     is_group: bool = False
+    sharing: Sharing = Sharing.NOBODY
     running: set[int] = set()
     kills: dict[int, int] = {}  # by shard
     error: PubSubError | None = None

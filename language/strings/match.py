@@ -8,6 +8,7 @@ limited to `LIKE_SEGMENT_MAX`. `matches` uses RE2, with at most `PATTERN_STEPS_M
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
 from collections.abc import Callable
@@ -16,6 +17,7 @@ from typing import Any, NamedTuple, TypeAlias
 import re2
 
 from pubsub_cluster.language.budget import spend_pattern
+from pubsub_cluster.language.deadline import check_deadline
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.limits import (
     LIKE_SEGMENT_MAX,
@@ -31,6 +33,9 @@ from pubsub_cluster.language.values import fold
 TextTest: TypeAlias = Callable[[str], bool]
 
 _ESCAPE = re.compile(r"\\(?:x\{0*([0-9A-Fa-f]{3,})\}|.)", re.DOTALL)
+
+STEP_S = 1e-8  # per instruction and character, when RE2 cannot use its cache
+MEMORY_BYTES_MIN, MEMORY_BYTES_PER_STEP = 256 << 10, 4 << 10
 
 ANY_CHARACTER = object()  # `?` of a like pattern
 
@@ -148,8 +153,15 @@ def compile_matches(pattern: str, ignore_case: bool = False) -> TextTest:
     LimitError
         It has more than `PATTERN_STEPS_MAX` steps.
     """
-    search = _compile_re2(pattern, ignore_case).search
-    return lambda text: search(text.encode()) is not None
+    check_deadline(pattern)
+    compiled = _compile_re2(pattern, ignore_case)
+    search, character_s = compiled.search, STEP_S * _steps(compiled, pattern, ignore_case)
+
+    def holds(text: str) -> bool:
+        check_deadline(pattern, character_s * len(text))
+        return search(text.encode()) is not None
+
+    return holds
 
 
 def compile_in_network(network_text: str) -> TextTest:
@@ -226,9 +238,13 @@ def compile_like(pattern: str, ignore_case: bool = False) -> TextTest:
     # Folding keeps the length of a text, so `?` stays one character, and nothing folds to a wildcard.
     pieces = parse_like(fold(pattern) if ignore_case else pattern)
     test = _like_with_stars(_Like.of(pieces)) if len(pieces) > 1 else _like_without_star(pieces[0])
-    if ignore_case:
-        return lambda text: test(fold(text))
-    return test
+    character_s = STEP_S * min(len(pattern), LIKE_SEGMENT_MAX) if "?" in pattern else 0.0
+
+    def holds(text: str) -> bool:
+        check_deadline(pattern, character_s * len(text))
+        return test(fold(text) if ignore_case else text)
+
+    return holds
 
 
 def _placed(piece: list[object]) -> tuple[int, list[tuple[int, str]]]:
@@ -335,7 +351,7 @@ def _like_with_stars(like: _Like) -> TextTest:
 def _compile_re2(pattern: str, ignore_case: bool) -> Any:
     spend_pattern(pattern)
     try:
-        compiled = re2.compile(pattern, _re2_options(ignore_case))
+        compiled = _with_fitting_cache(pattern, ignore_case)
     except re2.error as refused:
         said = refused.args[0] if refused.args else ""
         reason = said.decode(errors="replace") if isinstance(said, bytes) else str(said)
@@ -353,6 +369,17 @@ def _compile_re2(pattern: str, ignore_case: bool) -> Any:
         "Simplify it; counted repetitions cost the most.",
     )
     return compiled
+
+
+def _with_fitting_cache(pattern: str, ignore_case: bool) -> Any:
+    """Compile a small pattern with a small state cache: RE2 bounds its memory only per pattern."""
+    options = _re2_options(ignore_case)
+    options.max_mem = min(MEMORY_BYTES_MIN + MEMORY_BYTES_PER_STEP * len(pattern), PATTERN_MEMORY_BYTES_MAX)
+    with contextlib.suppress(re2.error):
+        compiled = re2.compile(pattern, options)
+        if MEMORY_BYTES_PER_STEP * compiled.programsize <= options.max_mem:
+            return compiled
+    return re2.compile(pattern, _re2_options(ignore_case))
 
 
 def _re2_options(ignore_case: bool) -> Any:

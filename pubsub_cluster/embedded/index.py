@@ -14,7 +14,9 @@ from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
-from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
+from pubsub_cluster.workers.matching.pieces import match_in_pieces
 from pubsub_cluster.workers.matching.visibility import Visibility
 
 log = logging.getLogger("pubsub_cluster.engine")
@@ -107,12 +109,26 @@ class Index:
 
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
         started_s, counts, version = time.thread_time(), self._counts, self._version
-        events = self._matcher.read(payload.header, payload.buffers, counts)
-        found = self._matcher.match_batch(events, self._attached, counts, version=version)
-        offsets, rows, delta_us = self._visibility.keep(found, counts, version, now_us, events.refused)
+
+        def read(piece: Payload) -> EventBatch:
+            return self._matcher.read(piece.header, piece.buffers, counts)
+
+        def visible(events: EventBatch) -> MatchResult:
+            found = self._matcher.match_batch(events, self._attached, counts, version=version)
+            return self._visibility.keep(found, counts, version, now_us, events.refused)
+
+        events = read(payload)
+        refused = events.refused
+        try:
+            offsets, rows, delta_us = visible(events)
+        except LimitError as error:
+            limit = self._table.limits.matches_per_batch_max
+            offsets, rows, delta_us = match_in_pieces(
+                lambda one, _: visible(read(one)), payload, error, limit
+            )
         total_s = time.thread_time() - started_s
         self._policy.measured(events.event_count, total_s, min(delta_us / 1e6, total_s))
-        return MatchedRows(offsets, rows, events.refused)
+        return MatchedRows(offsets, rows, refused)
 
     def _refresh(self) -> None:
         """Follow the changes of the table, and rebuild if that is due."""

@@ -16,6 +16,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import direct as kernels
+from pubsub_cluster.workers.strings.relevance import skipped
 
 GAVE_UP = -1
 SCRATCH_ITEMS = 4_096
@@ -117,10 +118,11 @@ class DirectRows:
         self._numbered = numbered
 
     def _answer(self, question_count: int, data: U1) -> None:
-        answers = []
+        answers, unused = [], skipped.get()
         span, text = (0, 0), ""
         for predicate, start, stop in self._scratch.question[:question_count].tolist():
             if (start, stop) != span:
                 span, text = (start, stop), data[start:stop].tobytes().decode()
-            answers.append(self._text_test(predicate)(text))
+            is_skipped = unused and self._catalogue.predicate(predicate) in unused
+            answers.append(not is_skipped and self._text_test(predicate)(text))
         self._scratch.answer[:question_count] = answers

@@ -19,6 +19,7 @@ import zmq
 
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
@@ -69,7 +70,10 @@ class QueryRunner:
         while not query.is_done:
             item = query.asked.items[len(query.answers)]
             try:
-                answer = self._answer(query, item)
+                with TimeSlice(ANSWER_S_MAX):
+                    answer = self._answer(query, item)
+            except OutOfTime as slow:
+                answer = orjson.dumps({"error": unanswered(f"the pattern {slow} is too slow").to_dict()})
             except Exception as error:  # the subscription exists, so report the failure in its reply
                 log.exception("retained events could not be searched")
                 answer = orjson.dumps({"error": unanswered(repr(error)).to_dict()})

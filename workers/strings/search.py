@@ -14,6 +14,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 import numpy as np
 
 from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.deadline import OutOfTime
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import TextTest, compile_text
 from pubsub_cluster.language.strings.needles import needles_of
@@ -28,6 +29,7 @@ from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.like import encode_likes
+from pubsub_cluster.workers.strings.relevance import skipped
 
 KEPT_BYTES_MAX = 512
 """Longer strings are faster to search again than to cache."""
@@ -265,7 +267,11 @@ class TextSearch:
             more = tested.get(key)
             if more is None:
                 outputs = bit[span[2 * number] : span[2 * number + 1]].tolist()
-                more = tested[key] = self._bits_tested(group, key[1].decode(), outputs)
+                try:
+                    more = tested[key] = self._bits_tested(group, key[1].decode(), outputs)
+                except OutOfTime:
+                    self._cache.keep(found)  # so that batches of recurring strings stop being slow
+                    raise
                 if len(key[1]) <= self._groups.known_max[group]:
                     found[key] = [one for one in outputs if one >= 0] + more
             events += [int(rows.event[row])] * len(more)
@@ -275,6 +281,8 @@ class TextSearch:
 
     def _bits_tested(self, group: int, text: str, outputs: list[int]) -> list[int]:
         tests = [~one for one in outputs if one < 0] + self._tested[group]
+        if unused := skipped.get():
+            tests = [bit for bit in tests if self._predicates[bit] not in unused]
         bits = [bit for bit in dict.fromkeys(tests) if self._test_of(bit)(text)]
         return bits + self._networks[group].bits_of(text)
 

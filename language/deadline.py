@@ -1,0 +1,63 @@
+"""Lets the caller of a matcher interrupt slow work in Python.
+
+Call `check_deadline` before each step whose cost depends on users' input. The tests that
+`language.strings.match` compiles for MATCHES and LIKE already do. It does nothing outside a `Watch`.
+"""
+
+from __future__ import annotations
+
+import time
+from abc import ABC, abstractmethod
+from contextvars import ContextVar
+
+RISK_S_MIN = 0.1
+"""A worst case is rarely reached, so a step that cannot take longer than this always runs."""
+
+_active: ContextVar[Watch | None] = ContextVar("watch", default=None)
+
+
+def check_deadline(name: str, worst_s: float = 0.0) -> None:
+    """Announce a step that may take `worst_s`; `name`, such as its pattern, identifies it to the user.
+
+    May raise `OutOfTime`, so the caller's state must be consistent.
+    """
+    if (watch := _active.get()) is not None:
+        watch.step(name, worst_s)
+
+
+class OutOfTime(Exception):
+    """A `TimeSlice` has ended; the argument is the name of the next step."""
+
+
+class Watch(ABC):
+    """Sees the steps announced within its ``with`` block."""
+
+    def __enter__(self) -> None:
+        self._token = _active.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        _active.reset(self._token)
+
+    @abstractmethod
+    def step(self, name: str, worst_s: float) -> None:
+        """Take the arguments of `check_deadline`."""
+
+
+class TimeSlice(Watch):
+    """Raises `OutOfTime` after `slice_s` of CPU time from the first step, or before a longer step."""
+
+    def __init__(self, slice_s: float) -> None:
+        self._slice_s = slice_s
+        self._risk_s = max(slice_s, RISK_S_MIN)
+        self._end_s = self._look_at_s = 0.0
+
+    def step(self, name: str, worst_s: float) -> None:
+        """Raise `OutOfTime` unless the step may run."""
+        if worst_s > self._risk_s:
+            raise OutOfTime(name)
+        if (now_s := time.monotonic()) >= self._look_at_s:  # the CPU clock needs a system call
+            used_s = time.thread_time()
+            self._end_s = self._end_s or used_s + self._slice_s
+            if used_s >= self._end_s:
+                raise OutOfTime(name)
+            self._look_at_s = now_s + self._end_s - used_s

@@ -1,0 +1,120 @@
+"""Finishes a slow task in a fork of the worker, which serves other tasks meanwhile.
+
+A regular expression cannot be interrupted, but a process can: the kernel ends the fork at the deadline. The
+fork needs no set-up, and the memory that its searches take goes with it.
+"""
+
+from __future__ import annotations
+
+import logging
+import mmap
+import os
+import signal
+from collections.abc import Callable
+from typing import NoReturn
+
+from pubsub_cluster.language.deadline import Watch
+from pubsub_cluster.language.errors import BusyError, ClusterError, LimitError
+from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
+
+NAME_LENGTH_MAX = 1_000
+READ_BYTES = 1 << 20
+log = logging.getLogger("pubsub_cluster.worker")
+
+
+class _CurrentStep(Watch):
+    """Keeps the name of the running step in memory that the parent shares."""
+
+    def __init__(self) -> None:
+        self._page = mmap.mmap(-1, 4 * NAME_LENGTH_MAX + 1)
+
+    def step(self, name: str, worst_s: float) -> None:
+        text = name[:NAME_LENGTH_MAX].encode() + b"\xff"  # UTF-8 never contains this byte
+        self._page[: len(text)] = text
+
+    def name(self) -> str:
+        return self._page[:].partition(b"\xff")[0].decode(errors="replace")
+
+
+class SlowTask:
+    """Runs `work` in a low-priority fork for at most `deadline_s` of CPU time.
+
+    `name` is the step that made the task slow. Call `read` whenever `descriptor` is readable.
+
+    Raises
+    ------
+    BusyError
+        No process can be started now.
+    """
+
+    def __init__(self, work: Callable[[], bytes], name: str, deadline_s: float) -> None:
+        self._deadline_s = deadline_s
+        self._parts: list[bytes] = []
+        self._step = _CurrentStep()
+        self._step.step(name, 0.0)
+        parent_pid = os.getpid()
+        self.descriptor, writer = os.pipe()
+        try:
+            self._pid = os.fork()
+            if not self._pid:
+                self._run(work, writer, parent_pid)
+        except OSError as error:
+            os.close(self.descriptor)
+            raise BusyError(
+                f"no process can be started for a slow batch: {error.strerror}",
+                remedy="Publish fewer events at a time, or raise the host's process and memory limits.",
+                retry_after_s=1.0,
+            ) from None
+        finally:
+            os.close(writer)
+
+    def read(self) -> bool:
+        """Read some of the output; return whether it is complete."""
+        self._parts.append(os.read(self.descriptor, READ_BYTES))
+        return not self._parts[-1]
+
+    def result(self) -> bytes:
+        """Collect the process and return what `work` returned.
+
+        Raises
+        ------
+        LimitError
+            The deadline has passed.
+        ClusterError
+            The process failed.
+        """
+        os.close(self.descriptor)
+        status = os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
+        if status == -signal.SIGPROF:
+            raise LimitError(
+                "the batch passed its deadline while testing a pattern",
+                seen=self._step.name(),
+                limit=f"{self._deadline_s:g} s of CPU time",
+                remedy="Simplify the pattern, publish fewer or shorter texts, or raise batch_deadline_s.",
+                limit_name="batch_deadline_s",
+            )
+        if status:
+            remedy = "See the log, and publish the batch again under a new id."
+            raise ClusterError("the process for a slow batch failed", seen=status, remedy=remedy)
+        return b"".join(self._parts)
+
+    def kill(self) -> None:
+        """End and collect the process."""
+        os.kill(self._pid, signal.SIGKILL)
+        os.waitpid(self._pid, 0)
+        os.close(self.descriptor)
+
+    def _run(self, work: Callable[[], bytes], writer: int, parent_pid: int) -> NoReturn:
+        try:
+            lower_priority(MAINTENANCE_NICENESS)
+            if die_with(parent_pid):
+                signal.signal(signal.SIGPROF, signal.SIG_DFL)
+                signal.setitimer(signal.ITIMER_PROF, self._deadline_s)
+                # The exit closes the pipe, so the worker does not wait while memory is freed.
+                with self._step, open(writer, "wb", closefd=False) as pipe:
+                    pipe.write(work())
+                os._exit(0)
+        except Exception:
+            log.exception("a slow batch failed")
+        finally:
+            os._exit(1)

@@ -1,0 +1,48 @@
+"""Spares a slow batch the patterns of other tenants and of removed subscriptions.
+
+The index tests them too and drops their matches later. Skipping them leaves wrong entries in the string
+caches, so only a fork that ends with its batch may set `skipped`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextvars import ContextVar
+
+import numpy as np
+import numpy.typing as npt
+
+from pubsub_cluster.language.predicate import Predicate, PredicateKind
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
+
+skipped: ContextVar[frozenset[Predicate]] = ContextVar("skipped", default=frozenset())
+_OPERATORS = [TEXT_OPERATOR_NAMES.index(name) for name in ("matches", "like")]
+
+
+class PatternUse:
+    """Which MATCHES and LIKE predicates occur in the rows selected by the mask `rows`."""
+
+    def __init__(
+        self, catalogue: CatalogueReader, counts: CatalogueCounts, rows: npt.NDArray[np.bool_]
+    ) -> None:
+        self._catalogue, columns = catalogue, catalogue.columns
+        starts = columns.literal_start[columns.clause_start[: counts.rows + 1] >> 1]
+        literals = columns.literal[starts[0] : starts[-1]][rows.repeat(np.diff(starts))]
+        self._is_used = np.zeros(counts.predicates, np.bool_)
+        self._is_used[literals[literals >= 0] >> 1] = True
+        self._is_pattern = np.isin(columns.predicate_operator[: counts.predicates], _OPERATORS)
+        self._is_pattern &= columns.predicate_kind[: counts.predicates] == PredicateKind.TEXT
+
+    def unused(self) -> frozenset[Predicate]:
+        """Return the predicates that none of the rows needs."""
+        found = frozenset(self._predicates(~self._is_used))
+        return found and found.difference(self._predicates(self._is_used))  # one may be stored twice
+
+    def uses(self, start: str) -> bool:
+        """Return whether one of the rows has a pattern that begins with `start`."""
+        patterns = (predicate.constants[0][1] for predicate in self._predicates(self._is_used))
+        return any(isinstance(one, bytes) and one.startswith(start.encode()) for one in patterns)
+
+    def _predicates(self, chosen: npt.NDArray[np.bool_]) -> Iterable[Predicate]:
+        return map(self._catalogue.predicate, np.flatnonzero(chosen & self._is_pattern).tolist())
