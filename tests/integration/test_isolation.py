@@ -61,7 +61,7 @@ def test_expensive_items_keep_their_place_in_a_request(client: Client) -> None:
     results = client.subscribe_many([{"id": str(at), "expr": one} for at, one in enumerate(expressions)])
     assert [at for at, one in enumerate(results) if isinstance(one, Exception)] == [2, 4]
     client.update("6", LARGE)
-    assert client.publish([{"a": 1, "t": "äöü"}], ids=True).ids[0] == ["0", "1", "3", "5", "6"]
+    assert client.publish([{"a": 1, "t": "äöü"}], ids=True).ids == ["0", "1", "3", "5", "6"]
 
 
 def test_others_subscribe_while_the_compiler_is_stuck(cluster: Cluster, client: Client) -> None:

@@ -35,7 +35,7 @@ def no_timers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def matched(client: Client, x: int) -> list[str]:
-    return client.publish([{"x": x}], ids=True).ids[0]
+    return client.publish([{"x": x}], ids=True).ids
 
 
 def test_threads_publish_while_another_listens(cluster: Cluster) -> None:
