@@ -63,7 +63,7 @@ def queries_of(path: Path, rules: Sequence[Rule]) -> Queries:
     from sigma.rule import SigmaRule
 
     backend: Any = importlib.import_module(BACKEND).sqliteBackend(fulltext_field=FULL_TEXT)
-    wanted = {rule.where: rule for rule in rules}
+    wanted = {rule.where: rule for rule in rules if rule.logsource.product == "windows"}
     begin = time.perf_counter()
     by_rule: dict[str, str] = {}
     columns = set(GATE)

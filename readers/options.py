@@ -39,6 +39,8 @@ class ReadOptions:
         Dotted path of the list of records in each JSON document; ``.`` is the document itself.
     wrappers : sequence of str
         Keys to use as `records` if a file is a wrapper around one of them.
+    plain_text : bool
+        Read text of no known format as events with the one field ``message``.
     member : str, optional
         Read only the files whose path ends with these components.
     expansion_max : int
@@ -55,6 +57,7 @@ class ReadOptions:
     schema: Schema | None = None
     records: str | None = None
     wrappers: Sequence[str] = ()
+    plain_text: bool = False
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
 

@@ -43,8 +43,7 @@ def read_documents(paths: Iterable[Path | str]) -> Iterator[Document]:
     """
     for path in map(Path, paths):
         if path.is_dir():
-            files = [file for file in sorted(path.rglob("*")) if file.suffix.lower() in SUFFIXES]
-            for file in files:
+            for file in rule_files(path):
                 yield from _file(file)
         elif zipfile.is_zipfile(path):
             yield from _archive(path)
@@ -52,6 +51,13 @@ def read_documents(paths: Iterable[Path | str]) -> Iterator[Document]:
             yield Document(str(path), None, "it is not a zip archive, or it is truncated")
         else:
             yield from _file(path)
+
+
+def rule_files(path: Path) -> list[Path]:
+    """Return the rule files of a folder, sorted; any other path stands for itself."""
+    if not path.is_dir():
+        return [path]
+    return [file for file in sorted(path.rglob("*")) if file.suffix.lower() in SUFFIXES]
 
 
 def _file(path: Path) -> Iterator[Document]:

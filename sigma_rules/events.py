@@ -8,21 +8,29 @@ Any faster reader must give the same guarantees:
 3. A missing field that has an alias is added with the values of the field that it names, if the event has
    that one and meets the condition. Aliases are looked up in the event as it came, never in one another.
 4. One value is a scalar, several are a list; the order of fields is the event's, aliases last.
+
+`with_sigma_names` comes before all of this.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping
+from itertools import product
 from typing import Any, TypeAlias
 
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import fold
+from pubsub_cluster.readers.logs.exports import MARKERS, unwrapped
 from pubsub_cluster.sigma_rules.logsources import Alias, Where, default_logsources
+from pubsub_cluster.sigma_rules.modifiers import partial_references
 
 NormalEvent: TypeAlias = dict[str, "str | float | list[str | float]"]
 
 _Values: TypeAlias = dict[str, list["str | float"]]
+_WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+_WORDS_MAX = 6
 
 
 class Normaliser:
@@ -39,6 +47,7 @@ class Normaliser:
     def __init__(self, aliases: Iterable[Alias] | None = None, fields: Collection[str] | None = None) -> None:
         found = default_logsources().aliases if aliases is None else aliases
         self.aliases = tuple(alias for alias in found if fields is None or alias.name in fields)
+        self.references = partial_references(fields or ())
 
     def normalise(self, event: Mapping[str, Any]) -> NormalEvent:
         """Return the normalised form of one event.
@@ -65,12 +74,32 @@ class Normaliser:
             if alias.source in values and alias.name not in values and _meets(values, alias.where)
         }
         values.update(given)
+        for test in self.references:
+            if test.holds(values.get(test.field, ()), values.get(test.other, ())):
+                values[test.name] = [""]
         return {name: found[0] if len(found) == 1 else found for name, found in values.items()}
 
 
 def normalise(event: Mapping[str, Any]) -> NormalEvent:
     """Return an event normalised by the package's own table; see `Normaliser`."""
-    return Normaliser().normalise(event)
+    return Normaliser().normalise(with_sigma_names(dict(event)))
+
+
+def with_sigma_names(event: dict[str, Any]) -> dict[str, Any]:
+    """Unwrap an exported event and add its field names without spaces; return any other event itself."""
+    event = unwrapped(event)
+    joined = {name.replace(" ", ""): event[name] for name in event if type(name) is str and " " in name}
+    return joined | event if joined else event
+
+
+def foreign_names(fields: Iterable[str]) -> list[str]:
+    """Return the field names that show that `with_sigma_names` matters to rules that read `fields`."""
+    names = list(MARKERS)
+    for field in fields:
+        if field.isalnum():
+            first, *rest = _WORD_START.split(field, _WORDS_MAX - 1)
+            names += [first + "".join(words) for words in product(*((word, f" {word}") for word in rest))][1:]
+    return names
 
 
 def value_texts(value: Any) -> list[str | float]:
@@ -126,7 +155,11 @@ def _meets(values: _Values, where: Where) -> bool:
         texts = {fold(value) for value in values.get(name, ()) if isinstance(value, str)}
         numbers = {value for value in values.get(name, ()) if isinstance(value, float)}
         if not any(
-            fold(each) in texts if isinstance(each, str) else str(each) in texts or each in numbers
+            (name in values) is each
+            if type(each) is bool
+            else fold(each) in texts
+            if isinstance(each, str)
+            else str(each) in texts or each in numbers
             for each in wanted
         ):
             return False

@@ -6,6 +6,7 @@ The rule's Boolean structure is preserved, except that alternative exact values 
 
 from __future__ import annotations
 
+import copy
 import math
 import re
 from typing import Any, Final
@@ -22,7 +23,7 @@ from sigma.modifiers import SigmaEndswithModifier, SigmaStartswithModifier
 from sigma.policy import SigmaPolicy
 from sigma.policy.regex_engine import PythonRegexEngine, RE2RegexEngine, RegexPattern
 from sigma.rule import SigmaRule
-from sigma.rule.detection import SigmaDetection, SigmaDetectionItem
+from sigma.rule.detection import SigmaDetection, SigmaDetectionItem, SigmaDetections
 from sigma.types import (
     SigmaBool,
     SigmaCasedString,
@@ -45,6 +46,7 @@ from pubsub_cluster.language.expression import And, Atom, Expression, Operator, 
 from pubsub_cluster.sigma_rules.conditions import negated, parse_condition
 from pubsub_cluster.sigma_rules.decimals import decimal_pattern
 from pubsub_cluster.sigma_rules.logsources import number_atom, text_atom
+from pubsub_cluster.sigma_rules.modifiers import PartialReference, time_part_pattern
 from pubsub_cluster.sigma_rules.regexes import to_re2
 
 ANY_RUN: Final = SpecialChars.WILDCARD_MULTI
@@ -90,6 +92,17 @@ def detection_expression(rule: SigmaRule) -> Expression:
         return _node(SigmaCondition(operand, rule.detection).parse())
 
     return _joined(Or, [parse_condition(text, resolve, _joined) for text in rule.detection.condition])
+
+
+def check_condition(detections: SigmaDetections) -> None:
+    """Raise if a condition is malformed or names a detection that does not exist."""
+
+    def resolve(operand: str) -> Expression:
+        SigmaCondition(operand, copy.deepcopy(detections)).parse()
+        return And(())
+
+    for text in detections.condition:
+        parse_condition(text, resolve, _joined)
 
 
 def _check_keywords(detection: SigmaDetection) -> None:
@@ -187,8 +200,11 @@ def _value_test(field: str | None, value: Any) -> Expression:
         return Atom(field, Operator.EXISTS if value else Operator.NOT_EXISTS)
     if isinstance(value, SigmaFieldReference):
         if value.starts_with or value.ends_with:
-            raise ExpressionError("`fieldref` can only compare whole values", seen=f"{field}, {value.field}")
+            test = "endswith" if not value.starts_with else "contains" if value.ends_with else "startswith"
+            return Atom(PartialReference(field, test, value.field).name, Operator.EXISTS)
         return Atom(field, Operator.EQ, ignore_case=True, other=value.field)
+    if isinstance(value, SigmaTimestampPart):
+        return _time_part_test(field, "EQ", value)
     if isinstance(value, SigmaCompareExpression):
         return _comparison(field, value)
     raise ExpressionError("unsupported modifier", seen=type(value).__name__)
@@ -200,7 +216,7 @@ def _text_test(field: str | None, parts: list[Any], ignore_case: bool) -> Atom:
         raise ExpressionError(
             "a placeholder (`expand`) has no values",
             seen=[str(part) for part in parts],
-            remedy="Put the values into the rule.",
+            remedy="Put the values into the rule, or define them with --pipeline FILE.",
         )
     if field is None:  # searched for anywhere
         parts = [ANY_RUN, *parts, ANY_RUN]
@@ -254,12 +270,16 @@ def _comparison(field: str, value: SigmaCompareExpression) -> Expression:
     if operator is None or not isinstance(value.number, SigmaNumber):
         raise ExpressionError("unsupported comparison", seen=value.op.name)
     if isinstance(value.number, SigmaTimestampPart):
-        raise ExpressionError(
-            "timestamp part modifiers are not supported", seen=value.number.timestamp_part.name
-        )
+        return _time_part_test(field, value.op.name, value.number)
     number = _number(value.number)
     return Or(
         (Atom(field, operator, number), Atom(field, Operator.MATCHES, decimal_pattern(operator, number)))
+    )
+
+
+def _time_part_test(field: str, comparison: str, value: SigmaTimestampPart) -> Atom:
+    return Atom(
+        field, Operator.MATCHES, time_part_pattern(value.timestamp_part.name, comparison, value.number)
     )
 
 

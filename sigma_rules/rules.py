@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
-from pubsub_cluster.language.expression import And, Expression
+from pubsub_cluster.language.expression import And, Atom, Expression, Not
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.sigma_rules.documents import Document, read_documents
 from pubsub_cluster.sigma_rules.logsources import LogSource, LogSources, default_logsources
+from pubsub_cluster.sigma_rules.modifiers import partial_references
+
+if TYPE_CHECKING:
+    from pubsub_cluster.sigma_rules.parsing import Filter
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,15 +102,23 @@ class RuleSet:
         Cannot be read or expressed.
     not_applicable : tuple of Unloaded
         Good rules whose log source the table does not have.
+    warnings : tuple of str
+        Metadata outside the specification, and filters that apply to no rule.
     """
 
     rules: tuple[Rule, ...]
     refused: tuple[Unloaded, ...]
     not_applicable: tuple[Unloaded, ...]
+    warnings: tuple[str, ...] = ()
 
 
 def load_rules(
-    paths: Iterable[Path | str], logsources: LogSources | None = None, limits: Limits = DEFAULT_LIMITS
+    paths: Iterable[Path | str],
+    logsources: LogSources | None = None,
+    limits: Limits = DEFAULT_LIMITS,
+    *,
+    pipelines: Sequence[Path] = (),
+    computed_fields: bool = False,
 ) -> RuleSet:
     """Read rules.
 
@@ -118,11 +130,15 @@ def load_rules(
         None: the package's own table; `LogSources.extended` adds a user's file.
     limits : Limits
         Of the cluster or engine that the rules are for.
+    pipelines : sequence of Path
+        pySigma processing pipelines to apply to every rule.
+    computed_fields : bool
+        Accept rules that need a normaliser made for them (`modifiers.PartialReference`).
 
     Returns
     -------
     RuleSet
-        Every document is in one of its three lists.
+        Every document, except a valid filter, is in one of its three lists.
 
     Raises
     ------
@@ -132,18 +148,44 @@ def load_rules(
         A path does not exist or cannot be read.
     """
     table = default_logsources() if logsources is None else logsources
-    reading = _RuleLoader(table, limits)
+    reading = _RuleLoader(table, limits, pipelines, computed_fields)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", FutureWarning)  # `re` warns about a literal `[` in a class
-        for document in read_documents(paths):
-            reading.take(document)
-    return RuleSet(tuple(reading.rules), tuple(reading.refused), tuple(reading.not_applicable))
+        documents = list(read_documents(paths))
+        for document in filter(_is_filter, documents):
+            reading.take(document, reading.take_filter)
+        for document in documents:
+            if not _is_filter(document):
+                reading.take(document, reading.take_rule)
+    unused = [
+        f"{each.where}: the filter applies to no rule: check its `rules` and `logsource`"
+        for each in reading.filters
+        if not each.is_used
+    ]
+    return RuleSet(
+        tuple(reading.rules),
+        tuple(reading.refused),
+        tuple(reading.not_applicable),
+        (*unused, *reading.warnings),
+    )
+
+
+def _is_filter(document: Document) -> bool:
+    return isinstance(document.body, dict) and "filter" in document.body
 
 
 class _RuleLoader:
     """Sorts documents into loaded, rejected and not applicable rules."""
 
-    def __init__(self, logsources: LogSources, limits: Limits) -> None:
+    def __init__(
+        self, logsources: LogSources, limits: Limits, pipelines: Sequence[Path], computed_fields: bool
+    ) -> None:
+        from pubsub_cluster.sigma_rules.parsing import read_pipelines
+
+        self.pipeline = read_pipelines(pipelines)
+        self.computed_fields = computed_fields
+        self.filters: list[Filter] = []
+        self.warnings: list[str] = []
         self.logsources = logsources
         self.limits = limits
         self.rules: list[Rule] = []
@@ -151,8 +193,8 @@ class _RuleLoader:
         self.not_applicable: list[Unloaded] = []
         self.where_of_id: dict[str, str] = {}
 
-    def take(self, document: Document) -> None:
-        """Put a document into one of the three lists."""
+    def take(self, document: Document, read: Callable[[Document, dict[str, Any]], None]) -> None:
+        """Read a document, and refuse it if that fails."""
         from sigma.exceptions import SigmaError
 
         body = document.body
@@ -160,7 +202,7 @@ class _RuleLoader:
             self.refuse(document, document.problem or "the document is not a rule: expected a YAML mapping")
             return
         try:
-            self.take_rule(document, body)
+            read(document, body)
         except PubSubError as error:
             self.refuse(document, str(error))
         except SigmaError as error:
@@ -170,27 +212,43 @@ class _RuleLoader:
         except Exception as error:  # a parser failure rejects only this document
             self.refuse(document, f"the parser fails on it: {type(error).__name__}: {error}")
 
+    def take_filter(self, document: Document, body: dict[str, Any]) -> None:
+        """Keep a filter for the rules that are read later, or raise."""
+        from pubsub_cluster.sigma_rules.parsing import parse_filter
+
+        self.filters.append(parse_filter(body, document.where))
+
     def take_rule(self, document: Document, body: dict[str, Any]) -> None:
         """Read a rule whole, or raise."""
-        from sigma.rule import SigmaRule
-
-        from pubsub_cluster.sigma_rules.expressions import PARSER_POLICY, detection_expression
+        from pubsub_cluster.sigma_rules.expressions import detection_expression
+        from pubsub_cluster.sigma_rules.parsing import parse_rule
 
         for kind, what in _NO_RULES.items():
             if kind in body:
                 raise ExpressionError(what, seen=kind)
-        parsed = SigmaRule.from_dict(body, policy=PARSER_POLICY)
-        detection = detection_expression(parsed)
+        parsed = parse_rule(body)
+        rule_id = str(parsed.id or body.get("id") or "").lower() or document.where
+        for each in self.filters:
+            each.apply(parsed, rule_id)
         source = LogSource(parsed.logsource.product, parsed.logsource.category, parsed.logsource.service)
+        self.pipeline.apply(parsed)
+        changed = LogSource(parsed.logsource.product, parsed.logsource.category, parsed.logsource.service)
+        if changed != source and self.logsources.expression_of(changed) is not None:
+            source = changed
+        detection = detection_expression(parsed)
+        if not self.computed_fields and _reads_computed_field(detection):
+            raise ExpressionError(
+                "in a cluster, `fieldref` can only compare whole values", remedy="Run the rule with `match`."
+            )
         is_meant = self.logsources.expression_of(source)
         expression = detection if is_meant is None else _both(is_meant, detection)
         check_tree(expression, self.limits)
         form = normalise(expression, limits=self.limits)  # compiles every pattern
-        rule_id = document.where if parsed.id is None else str(parsed.id).lower()
         other = self.where_of_id.get(rule_id)
         if other is not None:
             raise ExpressionError("another rule has this id", seen=rule_id, remedy=f"It is in {other}.")
         self.where_of_id[rule_id] = document.where
+        self.warnings += [f"{document.where}: {parsed.title}: {error}" for error in parsed.errors]
         if is_meant is None:
             reason = f"no mapping for its log source: {source}"
             self.not_applicable.append(Unloaded(document.where, rule_id, parsed.title, source, reason))
@@ -199,9 +257,9 @@ class _RuleLoader:
             Rule(
                 id=rule_id,
                 title=parsed.title,
-                level="" if parsed.level is None else parsed.level.name.lower(),
-                status="" if parsed.status is None else parsed.status.name.lower(),
-                tags=tuple(str(tag) for tag in parsed.tags),
+                level=getattr(parsed.level, "name", "").lower(),
+                status=str(body.get("status") or "").lower(),
+                tags=tuple(map(str, tags)) if isinstance(tags := body.get("tags"), list) else (),
                 logsource=source,
                 expression=expression,
                 where=document.where,
@@ -234,10 +292,16 @@ class _RuleLoader:
 
 
 _NO_RULES = {
-    "correlation": "correlation rules are not supported: a subscription sees one event at a time",
-    "filter": "filters are not supported: the rules it refers to are loaded unfiltered",
+    "correlation": "correlation rules are not supported: a subscription sees one event at a time, so the "
+    "rules it refers to report each event",
     "action": "legacy rule collections are not supported",
 }
+
+
+def _reads_computed_field(node: Expression) -> bool:
+    if isinstance(node, Atom):
+        return bool(partial_references([node.attribute or ""]))
+    return any(map(_reads_computed_field, [node.child] if isinstance(node, Not) else node.children))
 
 
 def _both(one: Expression, other: Expression) -> Expression:

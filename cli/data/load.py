@@ -24,6 +24,7 @@ from pubsub_cluster.cli.inputs import print_note, schema_in, schema_option, subs
 from pubsub_cluster.cli.output.findings import FindingLog
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.rules.sigma_options import sigma_options
 from pubsub_cluster.language.errors import (
     PubSubError,
 )
@@ -144,6 +145,7 @@ class _DryRun:
 )
 @schema_option
 @subscription_options
+@sigma_options
 @cluster_options
 @json_option
 def load(
@@ -155,6 +157,8 @@ def load(
     dry_run: bool,
     logsources_file: Path | None,
     sample_paths: tuple[str, ...],
+    assumed: tuple[str, ...],
+    pipelines: tuple[Path, ...],
     schema_file: Path | None,
     read_options: ReadOptions,
     as_json: bool,
@@ -190,14 +194,14 @@ def load(
 
         if sample_paths and not dry_run:
             raise click.UsageError("--sample requires --dry-run.")
-        found = read_rules(paths, logsources_file)
+        found = read_rules(paths, logsources_file, assumed, pipelines)
         if dry_run:
             show_rules(found, sample_paths, logsources_file, as_json)
         else:
             load_into(connect, found, owner, replace, as_json)
         return
-    if logsources_file is not None or sample_paths:
-        raise click.UsageError("--sample and --logsources require --format sigma.")
+    if logsources_file is not None or sample_paths or assumed or pipelines:
+        raise click.UsageError("--pipeline, --logsource, --sample and --logsources require --format sigma.")
     for path in paths:
         if path != "-" and not Path(path).exists():
             raise click.UsageError(f"cannot read {path}: No such file or directory")

@@ -18,7 +18,8 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.output.progress import Progress
-from pubsub_cluster.cli.output.render import counted, table, terminal_width
+from pubsub_cluster.cli.output.render import counted, printable, table, terminal_width
+from pubsub_cluster.cli.rules.sigma_options import check_assumed, logsource_table, note_some
 from pubsub_cluster.language.errors import PubSubError
 
 if TYPE_CHECKING:
@@ -35,7 +36,12 @@ PARSER_PACKAGES = ("sigma", "yaml")
 INSTALL = "Install the parser: pip install '.[sigma]'."
 
 
-def read_rules(paths: Sequence[str], logsources_file: Path | None) -> RuleSet:
+def read_rules(
+    paths: Sequence[str],
+    logsources_file: Path | None,
+    assumed: Sequence[str] = (),
+    pipelines: Sequence[Path] = (),
+) -> RuleSet:
     """Read rules, with the built-in log sources extended by `logsources_file`.
 
     Raises
@@ -46,23 +52,23 @@ def read_rules(paths: Sequence[str], logsources_file: Path | None) -> RuleSet:
         The user's file is not of its form.
     """
     from pubsub_cluster.sigma_rules.documents import read_documents
-    from pubsub_cluster.sigma_rules.logsources import default_logsources
     from pubsub_cluster.sigma_rules.rules import load_rules
 
-    sources = default_logsources()
     try:
-        if logsources_file is not None:
-            sources = sources.extended(logsources_file)
+        sources = logsource_table(logsources_file, assumed)
         for path in paths:
             if next(read_documents([path]), None) is None:
                 note(f"Warning: there is no rule in {path}: expected .yml or .yaml files.")
-        return load_rules(paths, sources)
+        found = load_rules(paths, sources, pipelines=pipelines)
     except ImportError as error:
         if (error.name or "").split(".")[0] not in PARSER_PACKAGES:
             raise
         raise click.UsageError(f"Sigma rules need the parser pySigma 2. {INSTALL}") from None
     except OSError as error:
         raise click.UsageError(f"cannot read {error.filename}: {error.strerror}") from None
+    check_assumed(sources, (rule.logsource for rule in found.rules))
+    note_some("Warning", found.warnings)
+    return found
 
 
 def show_rules(
@@ -142,10 +148,10 @@ def load_into(
         replaced = f" ({replaced_count:,} replaced)" if replaced_count else ""
         click.echo(f"{_summary('Loaded', len(loaded), found)}{replaced}")
     for each in found.refused:
-        note(f"Refused {each.where}: {each.title or 'no title'}: {each.reason}")
+        note(printable(f"Refused {each.where}: {each.title or 'no title'}: {each.reason}"))
     for rule in found.rules:
         if rule.id in refused:
-            note(f"Refused {rule.where}: {rule.title}: {refused[rule.id]}")
+            note(printable(f"Refused {rule.where}: {rule.title}: {refused[rule.id]}"))
     _note_others(found)
     if refused or found.refused:
         raise SystemExit(EXIT_ERROR)
@@ -155,7 +161,7 @@ def _note_others(found: RuleSet) -> None:
     """Report the most common unmapped log sources."""
     sources = Counter(str(each.logsource) for each in found.not_applicable)
     for source, count in sources.most_common(SOURCES_SHOWN_MAX):
-        note(f"Not applicable: {counted(count, 'rule')} of {source}")
+        note(printable(f"Not applicable: {counted(count, 'rule')} of {source}"))
     if sources:
         unseen = len(sources) - SOURCES_SHOWN_MAX
         more = f"{counted(unseen, 'more log source')} not shown; " if unseen > 0 else ""

@@ -11,6 +11,7 @@ from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.inputs import options_for, print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.rules.sigma_options import logsource_table
 from pubsub_cluster.language.errors import PubSubError
 
 if TYPE_CHECKING:
@@ -62,20 +63,17 @@ def sample_events(sources: Sequence[str], logsources_file: Path | None) -> Event
     from pubsub_cluster.protocol.batch import payload_from_dicts
     from pubsub_cluster.protocol.batch.decode import decode_payload
     from pubsub_cluster.readers import parse_line
-    from pubsub_cluster.sigma_rules.events import Normaliser
-    from pubsub_cluster.sigma_rules.logsources import default_logsources
+    from pubsub_cluster.sigma_rules.events import Normaliser, with_sigma_names
     from pubsub_cluster.tuner.statistics.selectivity import BATCHES_HELD_MAX, EventSample
 
-    table = default_logsources()
-    if logsources_file is not None:
-        table = table.extended(logsources_file)
+    table = logsource_table(logsources_file)
     normaliser = Normaliser(table.aliases)
     bad_count = 0
 
     events: list[dict[str, Any]] = []
     for line in _picked_lines(sources):
         try:
-            events.append(normaliser.normalise(parse_line(line) or {}))
+            events.append(normaliser.normalise(with_sigma_names(parse_line(line) or {})))
         except PubSubError:
             bad_count += 1
     if bad_count:

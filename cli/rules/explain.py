@@ -14,6 +14,7 @@ from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, n
 from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
 from pubsub_cluster.cli.output.render import counted, fields, printable
 from pubsub_cluster.cli.rules.match import read_rules, renames, rules_options
+from pubsub_cluster.cli.rules.sigma_options import sigma_options
 
 if TYPE_CHECKING:
     from pubsub_cluster.cli.rules.explain_sources import Source, Subject
@@ -42,6 +43,7 @@ NEAREST_MAX = 1_000
 @click.option("--full", is_flag=True, help="Show all branches of long lists.")
 @click.option("--sigma", "is_sigma", is_flag=True,
               help="Normalise the event, a log line, for a cluster's Sigma rules.")  # fmt: skip
+@sigma_options
 @schema_option
 @event_options
 @rules_options
@@ -57,6 +59,8 @@ def explain(
     nearest_count: int | None,
     full: bool,
     is_sigma: bool,
+    assumed: tuple[str, ...],
+    pipelines: tuple[Path, ...],
     schema_file: Path | None,
     read_options: ReadOptions,
     maps: tuple[str, ...],
@@ -88,14 +92,20 @@ def explain(
         raise click.UsageError("give a RULE, or --nearest N, or both")
     if rule_paths and (_names_cluster() or is_sigma):
         raise click.UsageError("--data, --endpoint and --sigma are for a cluster, not for --rules")
+    if (assumed or pipelines) and not rule_paths:
+        raise click.UsageError("--logsource and --pipeline need --rules")
     renamed = renames(maps, map_file)
     is_expression = rule is not None and not rule_paths and not _names_cluster() and _is_expression(rule)
     needs_source = nearest_count is not None or not is_expression
     if schema_file is not None and needs_source and not rule_paths:
         raise click.UsageError("--schema is for an expression or --rules; a cluster has its own")
-    with _source(rule_paths, logsources_file, schema_file, connect, is_sigma, needs_source) as source:
+    with _source(
+        rule_paths, logsources_file, schema_file, connect, is_sigma, assumed, pipelines, needs_source
+    ) as source:
         form = _form(source, renamed, logsources_file, schema_file)
-        options = options_for(replace(read_options, member=member), form.is_sigma, form.schema)
+        options = options_for(
+            replace(read_options, member=member, plain_text=bool(assumed)), form.is_sigma, form.schema
+        )
         values, number = read_event(form, event_file, line, options)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
@@ -133,6 +143,8 @@ def _source(
     schema_file: Path | None,
     connect: Callable[[], Client],
     is_sigma: bool,
+    assumed: tuple[str, ...],
+    pipelines: tuple[Path, ...],
     is_needed: bool,
 ) -> Iterator[Source | None]:
     """Give the rules of the files, else the cluster's subscriptions if they are needed."""
@@ -140,7 +152,7 @@ def _source(
     from pubsub_cluster.language.errors import ClusterError
 
     if rule_paths:
-        yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file))
+        yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines))
     elif is_needed:
         try:
             client = connect()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from pubsub_cluster.cli.output.progress import Progress
+from pubsub_cluster.cli.rules.sigma_options import logsource_table
 from pubsub_cluster.language.errors import ForbiddenError
 
 if TYPE_CHECKING:
@@ -58,11 +59,8 @@ def sigma_form(
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
     from pubsub_cluster.sigma_rules.detection.detector import EventForm
     from pubsub_cluster.sigma_rules.events import Normaliser
-    from pubsub_cluster.sigma_rules.logsources import default_logsources
 
-    table = default_logsources()
-    if logsources_file is not None:
-        table = table.extended(logsources_file)
+    table = logsource_table(logsources_file)
     return EventForm(Normaliser(table.aliases), renamed, schema=schema or EMPTY_SCHEMA)
 
 

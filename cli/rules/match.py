@@ -2,34 +2,33 @@
 
 from __future__ import annotations
 
-import csv
-import gc
-import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.common import EXIT_ERROR, json_option, note
 from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
 from pubsub_cluster.cli.output.findings import FindingLog
-from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.rules.sigma_options import (
+    check_assumed,
+    logsource_table,
+    note_some,
+    note_unused_sources,
+    sigma_options,
+)
 
 if TYPE_CHECKING:
-    from pubsub_cluster.readers import BadLine, ReadOptions
-    from pubsub_cluster.sigma_rules.detection.detector import Detector
-    from pubsub_cluster.sigma_rules.detection.report import RuleTotal, Totals
-    from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
+    from pubsub_cluster.cli.rules.match_run import MatchRun
+    from pubsub_cluster.readers import ReadOptions
+    from pubsub_cluster.sigma_rules.detection.report import RuleTotal
+    from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
 LEVELS = ("critical", "high", "medium", "low", "informational")
-BAD_LINES_SHOWN_MAX = 20
-REFUSALS_SHOWN_MAX = 20
-COMPILER = "libllvmlite"
-"""Library whose pages can be released once the kernels are loaded."""
-CSV_FIELDS = ("rule_id", "title", "level", "tags", "file", "line")
 
 
 def rules_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -56,7 +55,7 @@ def renames(maps: tuple[str, ...], map_file: Path | None) -> dict[str, str]:
     found: dict[str, str] = {}
     if map_file is not None:
         try:
-            body = tomllib.loads(decode_text(map_file.read_bytes()))
+            body = dict(_dotted(tomllib.loads(decode_text(map_file.read_bytes()))))
         except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
             raise click.BadParameter(f"{map_file} is not TOML: {error}") from None
         wrong = [name for name, new in body.items() if not isinstance(new, str) or not new]
@@ -71,21 +70,33 @@ def renames(maps: tuple[str, ...], map_file: Path | None) -> dict[str, str]:
     return found
 
 
+def _dotted(table: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Rejoin the unquoted dotted keys that TOML reads as tables."""
+    for name, value in table.items():
+        if isinstance(value, dict):
+            yield from _dotted(value, f"{prefix}{name}.")
+        else:
+            yield prefix + name, value
+
+
 def read_rules(
-    paths: tuple[Path, ...], logsources_file: Path | None, schema_file: Path | None = None
+    paths: tuple[Path, ...],
+    logsources_file: Path | None,
+    schema_file: Path | None = None,
+    assumed: Sequence[str] = (),
+    pipelines: Sequence[Path] = (),
 ) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
     from pubsub_cluster.language.errors import StartError
     from pubsub_cluster.sigma_rules.detection.rules import is_sigma, read_book
-    from pubsub_cluster.sigma_rules.logsources import default_logsources
 
     if schema_file is not None and any(map(is_sigma, paths)):
         raise click.UsageError("--schema is for subscriptions; Sigma rules compare all values as text")
-    table = default_logsources()
-    if logsources_file is not None:
-        table = table.extended(logsources_file)
+    if (assumed or pipelines) and not any(map(is_sigma, paths)):
+        raise click.UsageError("--logsource and --pipeline are for Sigma rules")
+    table = logsource_table(logsources_file, assumed)
     try:
-        book = read_book(paths, table, schema=schema_in(schema_file), on_note=print_note)
+        book = read_book(paths, table, schema=schema_in(schema_file), on_note=print_note, pipelines=pipelines)
     except ImportError as error:
         raise StartError(
             f"Sigma rules cannot be read: {error}",
@@ -95,6 +106,7 @@ def read_rules(
     for entry in book.findings:
         log.add(*entry)
     log.show()
+    check_assumed(table, (rule.logsource for rule in book.rules))
     return book, table
 
 
@@ -105,6 +117,8 @@ def read_rules(
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
 @click.option("--min-level", type=click.Choice(LEVELS), help="Leave out rules below this level.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per detection as CSV.")
+@click.option("--with-event", is_flag=True, help="Add the event to each detection of --json or --csv.")
+@sigma_options
 @schema_option
 @event_options
 @rules_options
@@ -116,6 +130,9 @@ def match(
     events: tuple[str, ...],
     min_level: str | None,
     as_csv: bool,
+    with_event: bool,
+    assumed: tuple[str, ...],
+    pipelines: tuple[Path, ...],
     schema_file: Path | None,
     read_options: ReadOptions,
     maps: tuple[str, ...],
@@ -125,13 +142,12 @@ def match(
 ) -> None:
     """Match log files against rules.
 
-    Needs no running cluster. EVENTS are JSON, CSV, Parquet or Arrow files, archives or folders
-    of them, or - for standard input. Prints a table of the matching rules, most severe first. With --json
-    or --csv, prints each detection (rule, file and line) as it is found.
+    Needs no running cluster. EVENTS are JSON, CSV, Parquet, Arrow, EVTX, Windows XML, auditd, syslog or web
+    server logs, archives or folders of them, or - for standard input. Prints a table of the matching rules,
+    most severe first. With --json or --csv, prints each detection as it is found.
 
-    Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable
-    or a rule is refused. Rules for other log sources and subscriptions outside their validity window are
-    counted but are not errors.
+    Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable,
+    a rule is refused, a file has no event of a known log source, or no rule applies to the input.
 
     \b
     Example:
@@ -139,146 +155,83 @@ def match(
       pubsub-cluster match --rules rules/ --min-level high --json events.ndjson.gz | jq .title
       tail -F events.ndjson | pubsub-cluster match --rules rules/ --csv -
     """
+    from pubsub_cluster.cli.rules.detections import DetectionPrinter
+    from pubsub_cluster.cli.rules.match_run import MatchRun
+
+    if with_event and not (as_csv or as_json):
+        raise click.UsageError("--with-event needs --json or --csv")
     if as_csv and as_json:
         raise click.UsageError("--csv and --json are mutually exclusive: choose one")
     renamed = renames(maps, map_file)
-    book, table = read_rules(rule_paths, logsources_file, schema_file)
+    book, table = read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines)
     if min_level is not None:
         book = book.at_least(min_level)
     every, book = book, book.valid_at(time.time_ns() // 1_000)
     invalid_count = len(every.rules) - len(book.rules)
+    options = replace(options_for(read_options, book.is_sigma, book.schema), plain_text=bool(assumed))
+    run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
+    note_some("Warning", book.warnings)
+    note_unused_sources(table, (each.logsource for each in book.not_applicable))
     if not book.rules:  # otherwise an empty result would look like a clean log
         note(
             f"Warning: there is no rule to match with: {len(book.refused):,} refused, "
             f"{len(book.not_applicable):,} for other logs, {invalid_count:,} not valid now. "
             "Check --rules and --min-level."
         )
-    run = _Run(book, _detection_printer(as_json, as_csv))
-    detector = run.detector(renamed, table)
     begin = time.perf_counter()
-    run.read(detector, events, options_for(read_options, book.is_sigma, book.schema))
+    run.read(DetectionPrinter(as_csv, with_event) if as_csv or as_json else None)
     seconds = time.perf_counter() - begin
     if not as_json and not as_csv:
-        _print_table(run.totals.sorted())
-    _summary(run, detector, seconds, invalid_count)
-    if run.bad_count or book.refused:
+        _print_table(run)
+    _summary(run, seconds, invalid_count)
+    if run.reader.bad_count or run.has_gaps or book.refused:
         ctx.exit(EXIT_ERROR)
 
 
-class _Run:
-    """Detections and error counts of one ``match`` command."""
-
-    def __init__(self, book: RuleBook, on_found: Callable[[BookRule, str, int], None] | None) -> None:
-        self.book = book
-        self.bad_count = 0
-        self.totals: Totals
-        self._on_found = on_found
-
-    def detector(self, renamed: dict[str, str], table: Any) -> Detector:
-        """Load the rules into an engine."""
-        from pubsub_cluster.embedded import Engine
-        from pubsub_cluster.sigma_rules.detection.detector import Detector
-        from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
-        from pubsub_cluster.sigma_rules.detection.report import Totals
-        from pubsub_cluster.system.memory import release_code_pages, release_memory
-
-        engine = Engine(schema=self.book.schema, sampling=False)
-        release_code_pages(COMPILER)
-        matcher = EngineMatcher(engine, self.book)
-        # The loaded rules live until exit, so exclude them from garbage collection.
-        gc.collect()
-        gc.freeze()
-        release_memory()
-        release_code_pages(COMPILER)
-        self.totals = Totals(self.book.rules)
-        return Detector(self.book.expressions, matcher, self.on_bad, self.book.form(renamed, table))
-
-    def read(self, detector: Detector, events: tuple[str, ...], options: ReadOptions) -> None:
-        """Match all lines of all files."""
-        from pubsub_cluster.readers import Reader
-
-        rules, on_found, totals = self.book.rules, self._on_found, self.totals
-        reader = Reader(events, options, on_bad=self.on_bad, on_note=print_note)
-        with Progress("Matching", reader.size_bytes(), "B") as bar:
-            for block in reader.blocks(tables=detector.takes_tables):
-                for line, positions in detector.matches_of(block):
-                    for position in positions:
-                        totals.add(position, block.file, line)
-                        if on_found is not None:
-                            on_found(rules[position], block.file, line)
-                bar.advance(block.stored_bytes, f"{detector.tally.event_count:,} events")
-
-    def on_bad(self, bad: BadLine) -> None:
-        """Count an unreadable line or file, and report the first `BAD_LINES_SHOWN_MAX`."""
-        self.bad_count += 1
-        if self.bad_count <= BAD_LINES_SHOWN_MAX:
-            place = f"{bad.file}:{bad.line}" if bad.line else bad.file
-            note(error_text(bad.error, title=f"Error: {place}"))
-        elif self.bad_count == BAD_LINES_SHOWN_MAX + 1:
-            note("Further bad lines are counted but not shown.")
-
-
-def _detection_printer(as_json: bool, as_csv: bool) -> Callable[[BookRule, str, int], None] | None:
-    """Return a callback that prints each detection, or None for table output."""
-    if as_json:
-        return lambda rule, file, line: emit_json(
-            {
-                "rule_id": rule.id,
-                "title": rule.title,
-                "level": rule.level or None,
-                "tags": list(rule.tags),
-                "file": file,
-                "line": line,
-            }
-        )
-    if not as_csv:
-        return None
-    writer = csv.writer(sys.stdout, lineterminator="\n")
-    writer.writerow(CSV_FIELDS)
-
-    def write(rule: BookRule, file: str, line: int) -> None:
-        writer.writerow([rule.id, rule.title, rule.level, " ".join(rule.tags), file, line])
-
-    return write
-
-
 def _print_refused(book: RuleBook) -> None:
-    for refusal in book.refused[:REFUSALS_SHOWN_MAX]:
-        title = refusal.title or ("without a title" if book.is_sigma else "")
-        note(f"Refused: {refusal.where}: {title}{': ' if title else ''}{refusal.reason}")
-    if len(book.refused) > REFUSALS_SHOWN_MAX:
-        note(f"Refused: {len(book.refused) - REFUSALS_SHOWN_MAX:,} more rules.")
+    untitled = "without a title" if book.is_sigma else ""
+    parts = ((each.where, each.title or untitled, each.reason) for each in book.refused)
+    note_some("Refused", [": ".join(filter(None, each)) for each in parts])
 
 
-def _rows(totals: list[RuleTotal]) -> Iterator[list[Any]]:
+def _rows(totals: list[RuleTotal], names: dict[str, str]) -> Iterator[list[Any]]:
     width = max(len(str(line)) for *_, line in totals)
-    for rule, count, file, line in totals:
+    for rule, count, path, line in totals:
         # No thousands separators, so that the number can be pasted into `explain --line`.
-        yield [rule.level or None, count, rule.title, file, f"{line:>{width}}"]
+        yield [rule.level or None, count, rule.title, names[path], f"{line:>{width}}"]
 
 
-def _print_table(totals: list[RuleTotal]) -> None:
+def _print_table(run: MatchRun) -> None:
     from pubsub_cluster.cli.output.render import table, terminal_width
 
-    if totals:
-        click.echo(
-            table(["level", "events", "rule", "first in", "line"], list(_rows(totals)), "", terminal_width())
-        )
+    if totals := run.totals.sorted():
+        rows = list(_rows(totals, run.short_names()))
+        click.echo(table(["level", "events", "rule", "first in", "line"], rows, "", terminal_width()))
+    elif run.has_gaps or run.reader.bad_count:
+        click.echo("No detections, but not all of the input was checked.")
     else:
         click.echo("No rule matched any event.")
 
 
-def _summary(run: _Run, detector: Detector, seconds: float, invalid_count: int) -> None:
-    tally, book = detector.tally, run.book
+def _summary(run: MatchRun, seconds: float, invalid_count: int) -> None:
+    tally, book = run.detector.tally, run.book
     held = counted(len(run.totals.sorted()), "rule")
     rate = tally.event_count / seconds if seconds > 0 else 0.0
     detections, events = counted(run.totals.detection_count, "detection"), counted(tally.event_count, "event")
     note(
         f"{detections} of {held}; {events} in {seconds:.1f} s ({rate:,.0f} per second), "
         f"{counted(tally.blank_count, 'blank line')}, "
-        f"{run.bad_count:,} bad."
+        f"{run.reader.bad_count:,} bad."
     )
+    unknown_count = run.coverage.unknown_count
+    gaps = (
+        (unknown_count, "event", "of no known log source"),
+        (run.coverage.uncovered_count - unknown_count, "event", "of a log source without rules"),
+        (run.reader.skipped_count, "file", "skipped"),
+    )
+    if said := [f"{counted(count, noun)} {why}" for count, noun, why in gaps if count]:
+        note(f"{', '.join(said)}.")
     invalid = f", {invalid_count:,} not valid now" if invalid_count else ""
     note(
         f"{counted(len(book.rules), 'rule')} used, {len(book.refused):,} refused, "

@@ -11,6 +11,7 @@ from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import detect_encoding
 from pubsub_cluster.readers.formats import columnar, csv_rows, json_text
+from pubsub_cluster.readers.logs.formats import LOG_FORMATS
 from pubsub_cluster.readers.source import Source
 
 
@@ -41,6 +42,7 @@ CSV = Format("csv", csv_rows.is_table, csv_rows.read_csv)
 _formats = {
     "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
     "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
+    **{fields[0]: Format(*fields) for fields in LOG_FORMATS},  # before JSON, which a message may contain
     "json": JSON,
     "ndjson": NDJSON,
 }
@@ -117,6 +119,8 @@ def event_text_format(source: Source) -> Format:
     refuse_markup(source.head)
     if is_csv_name or options.separator or options.header_line or CSV.detect(source.head):
         return CSV
+    if options.plain_text and source.suffix not in (".json", ".ndjson", ".jsonl"):
+        return _formats["text"]
     # The lines that follow may still be good.
     if source.is_live or source.name == STDIN_NAME or source.suffix in (".ndjson", ".jsonl"):
         return NDJSON

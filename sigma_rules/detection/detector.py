@@ -13,6 +13,8 @@ from hashlib import blake2b
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+import msgspec
+
 from pubsub_cluster.language.errors import EventError, LimitError, PubSubError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.expression import Expression
@@ -27,7 +29,7 @@ from pubsub_cluster.sigma_rules.detection.projection import (
     roots_of,
     text_of,
 )
-from pubsub_cluster.sigma_rules.events import Normaliser
+from pubsub_cluster.sigma_rules.events import Normaliser, foreign_names, with_sigma_names
 from pubsub_cluster.workers.events.line_projector import LineProjector
 
 REMEMBERED_MAX = 1 << 17
@@ -99,6 +101,7 @@ class EventForm:
         Of Sigma rules; without one an event is what a publisher would send.
     renamed : mapping of str to str, optional
         Attributes to rename, where the event has no attribute of the new name.
+        ``a.*`` to ``*`` strips a prefix.
     limits : Limits
     schema : Schema
         Of the cluster that would take the events.
@@ -106,6 +109,8 @@ class EventForm:
     Attributes
     ----------
     renamed : dict of str to str
+    unused : set of str
+        The old names that no event has had so far.
     """
 
     def __init__(
@@ -119,6 +124,10 @@ class EventForm:
         self.renamed = dict(renamed or {})
         self.schema = schema
         self.is_sigma = normaliser is not None
+        self.unused = set(self.renamed)
+        self._prefixes = {
+            old[:-1]: new[:-1] for old, new in self.renamed.items() if old.endswith("*") and new.endswith("*")
+        }
         self._reader = EventReader(schema, limits)
         self._flattener = EventReader(limits=limits)
         self._plain = Normaliser(aliases=())
@@ -133,7 +142,25 @@ class EventForm:
         found: dict[str, tuple[str, ...]] = {}
         for alias in self._normaliser.aliases if self._normaliser is not None else ():
             found[alias.name] = (*found.get(alias.name, ()), alias.source, *alias.where)
+        for test in self._normaliser.references if self._normaliser is not None else ():
+            found[test.name] = (
+                test.field,
+                test.other,
+                *found.get(test.field, ()),
+                *found.get(test.other, ()),
+            )
         return found
+
+    def special_names(self, fields: Sequence[str]) -> list[str]:
+        """Return the attributes whose presence means that `fields` cannot be read from the raw line."""
+        names = list(self.renamed)
+        for old, new in self._prefixes.items():
+            names += [old + name.removeprefix(new) for name in fields if name.startswith(new)]
+        return names if self._normaliser is None else names + foreign_names(fields)
+
+    def unwrapped(self, event: Event) -> Event:
+        """Return a new event if this one is an export that Sigma rules cannot read as it is."""
+        return event if self._normaliser is None else with_sigma_names(event)
 
     def flat(self, line: bytes) -> Event | None:
         """Return the event of a line, flat and renamed; None for a blank line.
@@ -144,7 +171,7 @@ class EventForm:
             The line is no event.
         """
         event = parse_line(line)
-        return None if event is None else self.flattened(event)
+        return None if event is None else self.flattened(self.unwrapped(event))
 
     def flattened(self, event: Event) -> Event:
         """Return an event flat and renamed.
@@ -157,14 +184,18 @@ class EventForm:
         if any(map(_is_deep, event.values())):
             event = self._without_objects(event)
         for old, new in self.renamed.items():
-            if event.get(old) is not None and event.get(new) is None:
-                event[new] = event.pop(old)
+            self._rename(event, old, new, old)
+        for old, new in self._prefixes.items():
+            for name in [name for name in event if name.startswith(old)]:
+                self._rename(event, name, new + name.removeprefix(old), f"{old}*")
         return event
 
     def seen(self, event: Event) -> Event:
         """Return a flat event, or a part of one, as rules see it."""
         if self._normaliser is None:
             return event
+        if self._normaliser.references:
+            return dict(self._normaliser.normalise(event))
         found: Event = {}
         for name, value in event.items():
             if type(value) is str:
@@ -184,6 +215,12 @@ class EventForm:
         """Return the canonical values of a flat event, or of a part of one."""
         return self._reader.flatten(self.seen(dict(event)))
 
+    def _rename(self, event: Event, old: str, new: str, mapping: str) -> None:
+        if event.get(old) is not None:
+            self.unused.discard(mapping)
+            if event.get(new) is None:
+                event[new] = event.pop(old)
+
     def _without_objects(self, event: Event) -> Event:
         if self._normaliser is not None:
             return self._plain.normalise(event)
@@ -192,11 +229,12 @@ class EventForm:
 
 
 class _DecodedLine(NamedTuple):
-    """A line that was decoded: its event, whether that has been made flat, and its class."""
+    """A line that was decoded: its event, whether that has been made flat, its class, and its JSON."""
 
     event: Event
     is_flat: bool
     source: SourceClass
+    text: bytes
 
 
 class Detector:
@@ -227,9 +265,10 @@ class Detector:
         self.tally = LineCounts()
         self.takes_tables = form.takes_tables
         self._projection = Projection(expressions, form.values, form.sources())
-        self._roots = self._projection.roots.union(form.renamed, *map(roots_of, form.renamed))
+        special = form.special_names(self._projection.fields)
+        self._roots = self._projection.roots.union(special, *map(roots_of, special))
         self._projector = LineProjector(
-            self._projection.gate_attributes, self._projection.fields, form.renamed, self._source_of, limits
+            self._projection.gate_attributes, self._projection.fields, special, self._source_of, limits
         )
         self._match = match
         self._on_bad = on_bad
@@ -273,7 +312,7 @@ class Detector:
         return list(events), list(events.values())
 
     def _projected_matches(self, block: Block) -> Iterator[LineMatch]:
-        lines = block.lines
+        lines = list(block.lines)
         sources, bounds, text = self._projector.project(lines)
         keys: list[bytes | PubSubError | None] = [None] * len(lines)
         unusual: dict[int, _DecodedLine] = {}
@@ -286,7 +325,7 @@ class Detector:
             if read is None:
                 self.tally.blank_count += 1
             else:
-                unusual[i], sources[i] = read, read.source
+                unusual[i], sources[i], lines[i] = read, read.source, read.text
         whole = lines_to_take_whole(lines, sources)
         fresh: dict[bytes, Event] = {}
         found: dict[bytes, tuple[int, ...]] = {}
@@ -328,11 +367,14 @@ class Detector:
         event = parse_line(line)
         if event is None:
             return None
+        if (inner := self._form.unwrapped(event)) is not event:
+            # Keywords are searched in the line, where an export escapes them a second time.
+            event, line = inner, msgspec.json.encode(inner)
         is_flat = not self._roots.isdisjoint(event)
         if is_flat:
             event = self._form.flattened(event)
         gate_values = list(map(event.get, self._projection.gate_attributes))
-        return _DecodedLine(event, is_flat, self._projection.class_of(gate_values))
+        return _DecodedLine(event, is_flat, self._projection.class_of(gate_values), line)
 
     def _plain_key(
         self, text: bytes, found: dict[bytes, tuple[int, ...]], fresh: dict[bytes, Event]
@@ -354,7 +396,7 @@ class Detector:
 
         With `is_whole` all of the event counts.
         """
-        event, is_flat, source = read
+        event, is_flat, source, _ = read
         names: Sequence[str] = source.fields
         if is_whole:
             if not is_flat:

@@ -112,12 +112,18 @@ class Projection:
         names = frozenset(self.gate_attributes)
         by_gate: dict[tuple[Expression, ...], list[int]] = {}
         for position, top in enumerate(tops):
-            gate = tuple(part for part in top if attributes_of(part) <= names)
+            gate = tuple(part for part in top if _reads_only(part, names))
             by_gate.setdefault(gate, []).append(position)
         self._gates: list[tuple[Test, list[int]]] = [
             (compile_expression(And(gate)), positions) for gate, positions in by_gate.items()
         ]
-        read_names = {name for each in expressions for name in attributes_of(each) if name is not None}
+        read_names = {
+            name
+            for atoms in self._atoms
+            for atom in atoms
+            for name in (atom.attribute, atom.other)
+            if name is not None
+        }
         read_names.update(*(sources.get(name, ()) for name in tuple(read_names)))
         self.fields = (*self.gate_attributes, *sorted(read_names.difference(self.gate_attributes)))
         self.roots = frozenset(root for name in read_names for root in roots_of(name))
@@ -204,6 +210,13 @@ def attributes_of(expression: Expression) -> frozenset[str | None]:
     for predicate, scope in predicates_of(expression):
         names.update([full_name(path, scope) for path in paths_of(predicate)] or [None])
     return frozenset(names)
+
+
+def _reads_only(expression: Expression, names: frozenset[str]) -> bool:
+    return all(
+        atom.attribute in names and (atom.other is None or atom.other in names)
+        for atom in atoms_of(expression)
+    )
 
 
 def conjuncts(expression: Expression) -> Iterator[Expression]:

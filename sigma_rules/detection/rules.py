@@ -27,7 +27,7 @@ from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.containers import UNREADABLE
 from pubsub_cluster.sigma_rules.detection.detector import EventForm
 from pubsub_cluster.sigma_rules.events import Normaliser
-from pubsub_cluster.sigma_rules.logsources import default_logsources
+from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 
 LEVELS = ("critical", "high", "medium", "low", "informational")
 """The most urgent first."""
@@ -48,6 +48,7 @@ class BookRule(NamedTuple):
         File and place in it.
     window : (int or None, int or None)
         It is valid from the first to before the second, microseconds since the epoch; None: unbounded.
+    logsource : LogSource
     """
 
     id: str
@@ -56,6 +57,7 @@ class BookRule(NamedTuple):
     tags: tuple[str, ...]
     where: str
     window: tuple[int | None, int | None] = UNBOUNDED
+    logsource: LogSource = LogSource()
 
     def is_valid_at(self, now_us: int) -> bool:
         """Return whether the rule is valid at `now_us`, in microseconds since the epoch."""
@@ -68,11 +70,13 @@ class Refusal(NamedTuple):
     Attributes
     ----------
     where, title, reason : str
+    logsource : LogSource
     """
 
     where: str
     title: str
     reason: str
+    logsource: LogSource = LogSource()
 
 
 @dataclass(slots=True)
@@ -89,6 +93,7 @@ class RuleBook:
     not_applicable : list of Refusal
         Good rules for other logs.
     is_sigma : bool
+    warnings : tuple of str
     """
 
     rules: list[BookRule]
@@ -98,6 +103,7 @@ class RuleBook:
     is_sigma: bool
     schema: Schema = EMPTY_SCHEMA
     findings: list[tuple[str, int, Sequence[Finding]]] = field(default_factory=list)  # by path and line
+    warnings: tuple[str, ...] = ()
 
     def form(self, renamed: dict[str, str], logsources: Any = None) -> EventForm:
         """Return the form of events that the rules are written for.
@@ -113,8 +119,9 @@ class RuleBook:
         from pubsub_cluster.sigma_rules.detection.projection import attributes_of
 
         read = {name for each in self.expressions for name in attributes_of(each) if name is not None}
-        aliases = (logsources or default_logsources()).aliases
-        return EventForm(Normaliser(aliases, read), renamed)
+        table = logsources or default_logsources()
+        read.update(*table.where.values(), *(each for some in table.alternatives.values() for each in some))
+        return EventForm(Normaliser(table.aliases, read), renamed)
 
     def without(self, position: int, error: PubSubError) -> None:
         """Move a rule to the refused ones: the engine does not take it."""
@@ -139,6 +146,7 @@ class RuleBook:
             self.not_applicable,
             self.is_sigma,
             self.schema,
+            warnings=self.warnings,
         )
 
 
@@ -173,6 +181,7 @@ def read_book(
     limits: Limits = DEFAULT_LIMITS,
     schema: Schema = EMPTY_SCHEMA,
     on_note: OnNote | None = None,
+    pipelines: Sequence[Path] = (),
 ) -> RuleBook:
     """Read the rules of some files.
 
@@ -183,6 +192,8 @@ def read_book(
     logsources : LogSources, optional
         Of Sigma rules.
     limits : Limits
+    pipelines : sequence of Path
+        Of Sigma rules.
 
     Raises
     ------
@@ -200,21 +211,27 @@ def read_book(
             "originals.",
         )
     if kinds == {True}:
-        return _sigma_book(paths, logsources, limits)
+        return _sigma_book(paths, logsources, limits, pipelines)
     return _subscription_book(paths, limits, schema, on_note)
 
 
-def _sigma_book(paths: Sequence[Path], logsources: Any, limits: Limits) -> RuleBook:
-    from pubsub_cluster.sigma_rules.rules import load_rules
+def _sigma_book(
+    paths: Sequence[Path], logsources: Any, limits: Limits, pipelines: Sequence[Path]
+) -> RuleBook:
+    from pubsub_cluster.sigma_rules.cache import cached_rules
 
-    found = load_rules(paths, logsources, limits)
-    rules = [BookRule(each.id, each.title, each.level, each.tags, each.where) for each in found.rules]
+    found = cached_rules(paths, logsources or default_logsources(), limits, pipelines)
+    rules = [
+        BookRule(each.id, each.title, each.level, each.tags, each.where, logsource=each.logsource)
+        for each in found.rules
+    ]
     return RuleBook(
         rules,
         [each.expression for each in found.rules],
-        [Refusal(each.where, each.title, each.reason) for each in found.refused],
-        [Refusal(each.where, each.title, each.reason) for each in found.not_applicable],
+        [Refusal(each.where, each.title, each.reason, each.logsource) for each in found.refused],
+        [Refusal(each.where, each.title, each.reason, each.logsource) for each in found.not_applicable],
         True,
+        warnings=found.warnings,
     )
 
 

@@ -6,7 +6,10 @@ rules and events; neither rules nor events are in this repository.
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+from typing import Any
+from xml.sax.saxutils import escape
 
 import pytest
 
@@ -74,3 +77,37 @@ def test_the_naive_run_leaves_out_no_rule_by_its_log_source() -> None:
     found = NaiveRules(rules).match(values)
     assert sorted(found) == sorted(rule.id for rule in rules if holds(rule.expression, values))
     assert answers_of(rules, [NumberedEvent("f", 1, values)]).keys() == {(name, "f") for name in found}
+
+
+def exports_of(event: dict[str, Any]) -> list[dict[str, Any]]:
+    """A flat event as evtx_dump, Winlogbeat, EvtxECmd and Splunk would export it."""
+    data = {name: str(value) for name, value in event.items() if name.isalnum()}
+    channel, event_id, provider = (data.pop(name) for name in ("Channel", "EventID", "SourceName"))
+    system = {"Channel": channel, "EventID": event_id, "Provider": {"#attributes": {"Name": provider}}}
+    payload = json.dumps({"EventData": {"Data": [{"@Name": name, "#text": data[name]} for name in data]}})
+    items = "".join(f'<Data Name="{name}">{escape(value)}</Data>' for name, value in data.items())
+    header = f'<Provider Name="{provider}"/><EventID>{event_id}</EventID><Channel>{channel}</Channel>'
+    return [
+        {"Event": {"System": system, "EventData": data}},
+        {"winlog": {"channel": channel, "event_id": event_id, "provider_name": provider, "event_data": data}},
+        {"ChunkNumber": 0, "Channel": channel, "EventId": event_id, "Provider": provider, "Payload": payload},
+        {"result": {"_raw": f"<Event><System>{header}</System><EventData>{items}</EventData></Event>"}},
+    ]
+
+
+@needs_rules
+@needs_events
+def test_exports_of_recorded_events_give_the_same_detections(tmp_path: Path) -> None:
+    answers = frozen()
+    places = set({rule: (file, line) for rule, file, line in sorted(answers)}.values())
+    lines: list[str] = []
+    expected: set[Triple] = set()
+    for block in Reader(sorted(WINDOWS_EVENTS.glob("*.zip"))).blocks():
+        for number, line in block.numbered():
+            if (block.file, number) in places:
+                rules = [each[0] for each in answers if each[1:] == (block.file, number)]
+                for export in exports_of(json.loads(line)):
+                    lines.append(json.dumps(export))
+                    expected |= {(rule, "exports.json", len(lines)) for rule in rules}
+    (tmp_path / "exports.json").write_text("\n".join(lines))
+    assert len(expected) > 400 and detected(book(), [tmp_path / "exports.json"]) == expected

@@ -18,6 +18,7 @@ from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.sigma_rules.documents import read_documents
 from pubsub_cluster.sigma_rules.events import Normaliser
+from pubsub_cluster.sigma_rules.logsources import default_logsources
 from pubsub_cluster.sigma_rules.rules import Rule
 from tests.support.shared_data import SIGMA_RULES, event_lines, needs_events, needs_rules, sigma_rule_set
 from tests.support.sigma_oracle import Oracle, atoms, flat, raw_pattern
@@ -34,15 +35,17 @@ def matchers() -> tuple[tuple[Rule, Oracle, Test], ...]:
     return tuple(
         (rule, Oracle(bodies[rule.where]), compile_expression(rule.expression))
         for rule in sigma_rule_set().rules
+        if rule.logsource.product == "windows"
     )
 
 
-def test_every_rule_that_is_for_windows_is_loaded() -> None:
+def test_every_rule_is_loaded_or_waits_for_its_log_source_to_be_named() -> None:
     found = sigma_rule_set()
     assert not found.refused
-    assert len(found.rules) == 2_399 and len(found.not_applicable) == 742
+    assert len(found.rules) + len(found.not_applicable) == 3_141
+    assert {each.logsource.name for each in found.not_applicable} == set(default_logsources().undetectable)
     products = Counter(rule.logsource.product for rule in found.rules)
-    assert products == {"windows": 2_399}
+    assert products["windows"] == 2_399
     others = Counter(each.logsource.category for each in found.not_applicable if "windows" in each.reason)
     assert others == {"file_access": 7, "file_rename": 1}
     assert Counter(rule.level for rule in found.rules).keys() == {

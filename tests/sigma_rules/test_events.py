@@ -130,7 +130,7 @@ def test_a_users_file_extends_the_table(tmp_path: Path) -> None:
         ("[[logsource]]\nproduct = 1\nwhere = {}", "invalid .* entry"),
         ("[[logsource]]\nwhere = { a = 'x' }", "lists of strings"),
         ("[[logsource]]\nwhere = { a = [] }", "lists of strings"),
-        ("[[logsource]]\nwhere = { a = [true] }", "lists of strings"),
+        ("[[logsource]]\nwhere = { a = [1.5] }", "lists of strings"),
         ("[[alias]]\nfield = 'x'", "invalid .* entry"),
     ],
 )

@@ -344,7 +344,7 @@ BY_PYSIGMA = "the parser refuses it: "  # what follows is pySigma's wording
     ("detection", "reason"),
     [
         (one("a|expand: '%users%'"), "placeholder"),
-        (one("a|hour: 3"), "unsupported modifier"),
+        (one("a|week: 3"), "time modifier is not supported"),
         (one("a|fieldref|startswith: b"), "whole values"),
         (one("a|nonsense: b"), BY_PYSIGMA),
         (one("a|re: '(x)\\1'"), "does not compile"),

@@ -62,21 +62,21 @@ def test_several_documents_in_a_file(tmp_path: Path) -> None:
         [
             rule_text(DETECTION),
             rule_text(DETECTION),
-            rule_text("sel:\n    a|hour: 1\ncondition: sel", rule_id=OTHER_ID),
+            rule_text("sel:\n    a|week: 1\ncondition: sel", rule_id=OTHER_ID),
             "just text",
             "title: c\ncorrelation: {type: event_count}",
             "",
-            rule_text(DETECTION, rule_id=OTHER_ID).replace("product: windows", "product: linux"),
+            rule_text(DETECTION, rule_id=OTHER_ID).replace("product: windows", "product: macos"),
             "a: [",
         ]
     )
     found = load_text(text, tmp_path)
     assert [rule.id for rule in found.rules] == [RULE_ID]
-    assert [each.logsource.product for each in found.not_applicable] == ["linux"]
+    assert [each.logsource.product for each in found.not_applicable] == ["macos"]
     reasons = [each.reason for each in found.refused]
     for reason, said in zip(
         reasons,
-        ["has this id", "unsupported modifier", "YAML mapping", "correlation rules", "not YAML"],
+        ["has this id", "time modifier", "YAML mapping", "correlation rules", "not YAML"],
         strict=True,
     ):
         assert said in reason
@@ -90,9 +90,9 @@ def test_a_rule_without_an_id_is_called_by_its_file(tmp_path: Path) -> None:
 
 def test_a_users_log_source_makes_a_rule_applicable(tmp_path: Path) -> None:
     path, own = tmp_path / "rule.yml", tmp_path / "own.toml"
-    path.write_text(rule_text(DETECTION).replace("product: windows", "category: proxy"))
-    assert load_rules([path]).not_applicable[0].reason.endswith("category proxy")
-    own.write_text('[[logsource]]\ncategory = "proxy"\nwhere = { kind = ["proxy", 7] }')
+    path.write_text(rule_text(DETECTION).replace("product: windows", "category: firewall"))
+    assert load_rules([path]).not_applicable[0].reason.endswith("category firewall")
+    own.write_text('[[logsource]]\ncategory = "firewall"\nwhere = { kind = ["proxy", 7] }')
     (rule,) = load_rules([path], default_logsources().extended(own)).rules
     assert importer_says(rule, {"a": "x", "kind": "PROXY"}) and importer_says(rule, {"a": "x", "kind": 7})
     assert not importer_says(rule, {"a": "x"})
@@ -108,7 +108,7 @@ def test_a_users_log_source_makes_a_rule_applicable(tmp_path: Path) -> None:
         (b"[" * 100_000, "not YAML"),
         (b"{a: " * 900 + b"}" * 900, ""),
         (b"title: x", "parser refuses"),
-        (rule_text(DETECTION).replace("level: high", "level: worst").encode(), "worst"),
+        (rule_text(DETECTION).replace("title: A rule", "").encode(), "title"),
         (rule_text("sel: &s [*s]\ncondition: sel").encode(), ""),
         (rule_text("sel:\n    a: {b: c}\ncondition: sel").encode(), "parser refuses"),
         (rule_text("sel: 5\ncondition: 5").encode(), ""),

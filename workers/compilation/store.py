@@ -59,12 +59,12 @@ class KernelStore:
         Folders that cannot be created or read, or are not trusted.
     """
 
-    def __init__(self, roots: Iterable[Path]) -> None:
+    def __init__(self, roots: Iterable[Path], kind: str = "kernels") -> None:
         self.folders: list[Path] = []
         self.writable: Path | None = None
         self.ignored: list[Path] = []
         for root in roots:
-            folder = root / "kernels"
+            folder = root / kind
             with contextlib.suppress(OSError):
                 folder.mkdir(mode=0o755, parents=True)
             if not (os.access(folder, os.X_OK) and folder.is_dir() and is_trusted(folder.stat())):

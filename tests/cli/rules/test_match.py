@@ -92,6 +92,9 @@ def test_json_and_csv_have_a_line_per_detection(rules: Path, events: Path) -> No
         "tags": [],
         "file": "events.json",
         "line": 1,
+        "path": str(events),
+        "time": "1",
+        "host": None,
     }
     rows = list(csv.DictReader(io.StringIO(call("--rules", rules, "--csv", events).stdout)))
     assert [(row["rule_id"], int(row["line"])) for row in rows] == expected
@@ -109,7 +112,7 @@ def test_bad_lines_and_rules_are_reported_and_tell_in_the_exit_code(rules: Path,
     events.write_bytes(b'{"channel": "s"\n' + events.read_bytes())
     result = call("--rules", rules, "--json", events)
     assert result.exit_code == 1
-    assert "Error: events.json:1: the line is not JSON" in result.stderr
+    assert f"Error: {events}:1: the line is not JSON" in result.stderr
     assert len(records(result)) == 4
     rules.write_text(rules.read_text() + 'n > \n{"id": "near", "expr": "n = 1"}\n')
     result = call("--rules", rules, "--json", events)
@@ -167,7 +170,7 @@ def test_sigma_rules_are_sorted_by_level(tmp_path: Path) -> None:
         [
             ("low", "a", "windows"),
             ("critical", "b", "windows"),
-            ("high", "a", "linux"),
+            ("high", "a", "macos"),
             ("high", "c", "windows"),
         ]
     ):

@@ -1,0 +1,51 @@
+"""Prints the detections of ``match`` as JSON lines or CSV."""
+
+from __future__ import annotations
+
+import csv
+import json
+import sys
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
+
+from pubsub_cluster.cli.common import emit_json
+from pubsub_cluster.readers.logs.origin import time_and_host
+from pubsub_cluster.system.log_setup import printable
+
+if TYPE_CHECKING:
+    from pubsub_cluster.sigma_rules.detection.rules import BookRule
+
+FIELDS = ("rule_id", "title", "level", "tags", "file", "line", "path", "time", "host")
+
+
+class DetectionPrinter:
+    """Prints a line per detection, flushed after each event."""
+
+    def __init__(self, as_csv: bool, with_event: bool) -> None:
+        self.with_event = with_event
+        self._fields = (*FIELDS, "event") if with_event else FIELDS
+        self._writer = csv.writer(sys.stdout, lineterminator="\n") if as_csv else None
+        if self._writer is not None:
+            self._writer.writerow(self._fields)
+            sys.stdout.flush()
+
+    def print(
+        self, rules: Iterable[BookRule], file: str, line: int, path: str, event: dict[str, Any]
+    ) -> None:
+        """Print the detections of one event."""
+        shared = (file, line, path, *time_and_host(event), event)
+        for rule in rules:
+            row = (rule.id, rule.title, rule.level or None, rule.tags, *shared)[: len(self._fields)]
+            if self._writer is None:
+                emit_json(dict(zip(self._fields, row, strict=True)))
+            else:
+                self._writer.writerow(map(_cell, row))
+        sys.stdout.flush()
+
+
+def _cell(value: Any) -> str:
+    """Return text that neither a terminal nor a spreadsheet interprets."""
+    if isinstance(value, dict):
+        return json.dumps(value, default=str)
+    text = printable(" ".join(value) if isinstance(value, tuple) else "" if value is None else str(value))
+    return f"'{text}" if text.lstrip().startswith(("=", "+", "-", "@")) else text

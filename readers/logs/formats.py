@@ -1,0 +1,150 @@
+"""Detects and reads log files that are neither JSON nor tables."""
+
+from __future__ import annotations
+
+import os
+import re
+import warnings
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import count
+from typing import Any
+
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.readers.blocks import Block, parse_line
+from pubsub_cluster.readers.logs import auditd, syslog, web
+from pubsub_cluster.readers.logs.windows import EVENT_END, EVENT_START, Event, as_object, from_tree, from_xml
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
+
+Records = Iterator[tuple[int, Event]]
+LineParser = Callable[[str], Event | None]
+"""Returns a line's fields, no fields for a line without an event, and None for a malformed line."""
+
+_EVTX_HEADER_BYTES = 4_096
+_EVTX_CHUNK_BYTES = 65_536
+_EVTX_CHUNK_COUNT = slice(42, 44)
+_XML_HEAD = re.compile(rb"\s*+(?:Record \d+\s*+)?(?:<[^<>]*+>\s*+){0,8}?<Event(?:\s[^<>]*+)?>\s*+<System>")
+_XML_START, _XML_END = re.compile(EVENT_START.pattern.encode()), EVENT_END.encode()
+_AUSEARCH_SEPARATORS = ("----", "time->")
+_DETECTION_LINES = 3
+"""A log may begin with a partial line or a banner."""
+
+
+def _read_evtx(source: Source) -> Iterator[Block]:
+    return source.blocks(_evtx_records(source), has_line_numbers=False)
+
+
+def _evtx_records(source: Source) -> Records:
+    try:
+        from evtx import PyEvtxParser
+    except ImportError:
+        raise EventError("EVTX files need the package evtx", remedy="Run pip install '.[sigma]'.") from None
+    with source.stream.random_access() as file:
+        size_bytes = file.seek(0, os.SEEK_END)
+        file.seek(0)
+        try:
+            records = PyEvtxParser(file, number_of_threads=1, indent=False, skip_errors=True).records_json()
+            for number in count(1):
+                with warnings.catch_warnings(
+                    record=True, action="always", category=RuntimeWarning
+                ) as skipped:
+                    record = next(records, None)
+                for warning in skipped:
+                    source.bad(number, EventError(f"damaged EVTX data was skipped: {warning.message}"))
+                if record is None:
+                    break
+                tree = as_object(parse_line(record["data"].encode()))
+                yield number, from_tree(as_object(tree.get("Event")))
+        except (RuntimeError, OSError) as error:
+            raise EventError(f"the EVTX file is damaged: {error}", remedy="Export the log again.") from None
+    chunk_count = int.from_bytes(source.head[_EVTX_CHUNK_COUNT], "little")
+    if size_bytes < (expected_bytes := _EVTX_HEADER_BYTES + chunk_count * _EVTX_CHUNK_BYTES):
+        raise EventError(
+            f"the EVTX file is truncated: {size_bytes:,} of {expected_bytes:,} bytes", remedy="Copy it again."
+        )
+
+
+def _read_xml(source: Source) -> Iterator[Block]:
+    """Cut out each event: wevtutil writes no root element, and one bad event must not cost the others."""
+    numbers, rest = count(1), b""
+    for chunk in source.stream.chunks():
+        data = rest + chunk
+        starts = [found.start() for found in _XML_START.finditer(data)]
+        pieces = [data[start:stop] for start, stop in zip(starts, [*starts[1:], len(data)], strict=False)]
+        # The next start tag may be split between two chunks.
+        rest = pieces.pop() if pieces and _XML_END not in pieces[-1] else data[-len("<Event") :]
+        texts = ((next(numbers), b"".join(piece.partition(_XML_END)[:2])) for piece in pieces)
+        yield from source.blocks(_parsed(source, texts, from_xml, "XML"), has_line_numbers=False)
+        if len(rest) > LINE_SIZE_BYTES_MAX:
+            source.bad(next(numbers), too_long("event"))
+            rest = rest[-len("<Event") :]
+    if _XML_START.match(rest):
+        source.bad(next(numbers), EventError("the XML ends inside an event", remedy="Export the log again."))
+
+
+def _read_lines(parse: LineParser, what: str, source: Source) -> Iterator[Block]:
+    for block in source.line_blocks():
+        yield from source.blocks(_parsed(source, block.numbered(), parse, what))
+
+
+def _parsed(source: Source, texts: Iterator[tuple[int, bytes]], parse: LineParser, what: str) -> Records:
+    for number, data in texts:
+        text = data.decode(errors="replace").rstrip("\r")
+        try:
+            event = parse(text)
+        except EventError as error:
+            source.bad(number, error)
+            continue
+        if event is None:
+            remedy = "To search the lines as they are, use --input-format text."
+            source.bad(number, EventError(f"the line is not {what}", seen=text[:80], remedy=remedy))
+        elif event:
+            yield number, event
+
+
+def _audit_line(line: str) -> Event | None:
+    return {} if line.startswith(_AUSEARCH_SEPARATORS) else auditd.parse(line)
+
+
+def _syslog_line(line: str) -> Event:
+    # Continuation lines and banners have no header, but may contain a keyword.
+    return syslog.parse(line) or {"hostname": "", "program": "", "message": line}
+
+
+def _has_program(line: str) -> bool:
+    found = syslog.header(line)
+    return bool(found and found["program"])
+
+
+def _starts_with(fits: Callable[[str], Any], head: bytes) -> bool:
+    lines = head.lstrip().split(b"\n", _DETECTION_LINES)[:_DETECTION_LINES]
+    return not lines[0].startswith((b"{", b"[")) and any(
+        fits(line.decode(errors="replace")) for line in lines
+    )
+
+
+LOG_FORMATS: tuple[tuple[str, Callable[[bytes], bool], Callable[[Source], Iterator[Block]], bool], ...] = (
+    ("evtx", lambda head: head.startswith(b"ElfFile\0"), _read_evtx, True),
+    ("windows-xml", lambda head: _XML_HEAD.match(head) is not None, _read_xml, False),
+    (
+        "auditd",
+        partial(_starts_with, auditd.parse),
+        partial(_read_lines, _audit_line, "an audit record"),
+        False,
+    ),
+    (
+        "w3c",
+        lambda head: head.lstrip().startswith((b"#Software:", b"#Version:", b"#Fields:")),
+        lambda source: _read_lines(web.W3cParser(), "as #Fields describes it", source),
+        False,
+    ),
+    ("syslog", partial(_starts_with, _has_program), partial(_read_lines, _syslog_line, "syslog"), False),
+    (
+        "access-log",
+        partial(_starts_with, web.parse_access),
+        partial(_read_lines, web.parse_access, "in the common or combined log format"),
+        False,
+    ),
+    ("text", lambda _: False, partial(_read_lines, lambda line: {"message": line}, "text"), False),
+)
+"""The fields of a `Format` for each kind of log."""

@@ -1,0 +1,79 @@
+"""Parses rule documents with pySigma, and applies filters and processing pipelines to them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from sigma.exceptions import SigmaTitleError
+from sigma.filters import EmptySigmaGlobalFilter, SigmaFilter
+from sigma.processing.pipeline import ProcessingPipeline
+from sigma.rule import SigmaRule
+from sigma.rule.base import check_alias_expansion
+from sigma.rule.detection import EmptySigmaDetections
+from sigma.rule.logsource import EmptyLogSource
+
+from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.sigma_rules.expressions import PARSER_POLICY, check_condition
+from pubsub_cluster.sigma_rules.modifiers import respelt
+
+
+@dataclass(slots=True)
+class Filter:
+    """A Sigma filter. `references` are ids and names in lower case; without any, all rules are meant."""
+
+    where: str
+    parsed: SigmaFilter
+    references: frozenset[str]
+    is_used: bool = False
+
+    def apply(self, rule: SigmaRule, rule_id: str) -> None:
+        """Add the filter's condition to a rule if it is meant for that rule."""
+        is_named = not self.references or self.references & {rule_id, str(rule.name).lower()}
+        if is_named and rule.logsource in self.parsed.logsource:
+            self.parsed.apply_on_rule(rule)
+            self.is_used = True
+
+
+def parse_rule(body: dict[str, Any]) -> SigmaRule:
+    """Parse a rule. Faults in its metadata are left in ``errors``; any other is raised."""
+    rule = SigmaRule.from_dict(_prepared(body, "detection"), collect_errors=True, policy=PARSER_POLICY)
+    if isinstance(rule.detection, EmptySigmaDetections) or isinstance(rule.logsource, EmptyLogSource):
+        raise rule.errors[-1]
+    for error in rule.errors:
+        if isinstance(error, SigmaTitleError):
+            raise error
+    return rule
+
+
+def parse_filter(body: dict[str, Any], where: str) -> Filter:
+    """Parse a filter, or raise."""
+    parsed = SigmaFilter.from_dict(_prepared(body, "filter"), collect_errors=True, policy=PARSER_POLICY)
+    if isinstance(parsed.filter, EmptySigmaGlobalFilter) or isinstance(parsed.logsource, EmptyLogSource):
+        raise parsed.errors[-1]
+    check_condition(parsed.filter)  # or each of its rules would be refused in its place
+    named = [] if isinstance(parsed.filter.rules, str) else parsed.filter.rules
+    parsed.filter.rules = "any"  # pySigma cannot look up an id that is not a UUID
+    return Filter(where, parsed, frozenset(str(each.reference).lower() for each in named))
+
+
+def read_pipelines(paths: Sequence[Path]) -> ProcessingPipeline:
+    """Return pipeline files as one pipeline, in order of priority; raises `ExpressionError`."""
+    pipelines = []
+    for path in paths:
+        data = path.read_bytes()
+        try:
+            pipelines.append(ProcessingPipeline.from_yaml(data.decode("utf-8-sig")))
+        except Exception as error:  # pySigma lets errors of many types through
+            raise ExpressionError(
+                " ".join(f"{path} is not a pySigma processing pipeline: {error}".split()),
+                remedy="Give a YAML file with a list of `transformations`.",
+            ) from None
+    return sum(sorted(pipelines, key=lambda each: each.priority), ProcessingPipeline())
+
+
+def _prepared(body: dict[str, Any], section: str) -> dict[str, Any]:
+    check_alias_expansion(body)
+    return {**body, section: respelt(body[section])} if section in body else body
