@@ -112,7 +112,7 @@ class Projection:
         names = frozenset(self.gate_attributes)
         by_gate: dict[tuple[Expression, ...], list[int]] = {}
         for position, top in enumerate(tops):
-            gate = tuple(part for part in top if _reads_only(part, names))
+            gate = tuple(part for part in top if reads_only(part, names))
             by_gate.setdefault(gate, []).append(position)
         self._gates: list[tuple[Test, list[int]]] = [
             (compile_expression(And(gate)), positions) for gate, positions in by_gate.items()
@@ -212,7 +212,8 @@ def attributes_of(expression: Expression) -> frozenset[str | None]:
     return frozenset(names)
 
 
-def _reads_only(expression: Expression, names: frozenset[str]) -> bool:
+def reads_only(expression: Expression, names: frozenset[str]) -> bool:
+    """Return whether an expression reads no attribute but `names`."""
     return all(
         atom.attribute in names and (atom.other is None or atom.other in names)
         for atom in atoms_of(expression)

@@ -7,17 +7,14 @@ from collections.abc import Callable, Sequence
 
 from pubsub_cluster.language.errors import EventError, PubSubError
 from pubsub_cluster.language.events import EventReader
-from pubsub_cluster.language.expression import And, Expression
-from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
+from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.sigma_rules.detection.detector import Answer, Event, Matcher
-from pubsub_cluster.sigma_rules.detection.projection import conjuncts
 from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
+from pubsub_cluster.sigma_rules.detection.unindexed import UnindexedRules
 
-INTERPRETED_S_PER_RULE = 0.0005
+INTERPRETED_S_PER_RULE = 0.001
 """About what indexing a rule takes, so interpreting first at most doubles the time to an index."""
 INTERPRETED_S_MIN = 0.2
-_SHARED_CONJUNCTS = 2
-"""A rule begins with its log source, usually channel and event id, which is tested once for all its rules."""
 
 
 class WarmUpMatcher:
@@ -36,7 +33,7 @@ class WarmUpMatcher:
         self._indexed = indexed
         self._left_s = max(INTERPRETED_S_MIN, INTERPRETED_S_PER_RULE * len(expressions))
         self._reader = EventReader()
-        self._groups = self._grouped(range(len(expressions)))
+        self._unindexed = UnindexedRules(dict(enumerate(expressions)))
         self._engine: Matcher | None = None
         self._positions: list[int] = []
 
@@ -45,10 +42,10 @@ class WarmUpMatcher:
         everything = range(len(self._expressions))
         rules = [BookRule(str(position), "", "", (), "") for position in everything]
         book = RuleBook(rules, list(self._expressions), [], [], True)
-        self._groups = []
         self._engine = self._indexed(book)
         self._positions = [int(rule.id) for rule in book.rules]
-        self._groups = self._grouped(sorted(set(everything).difference(self._positions)))
+        refused = set(everything).difference(self._positions)
+        self._unindexed = UnindexedRules({position: self._expressions[position] for position in refused})
         return self._engine
 
     def __call__(self, events: list[Event]) -> Answer:
@@ -56,7 +53,7 @@ class WarmUpMatcher:
         if self._engine is None and (answer := self._interpreted(events)) is not None:
             return answer
         answer = (self._engine or self.build_index())(events)
-        if not self._groups:
+        if len(self._positions) == len(self._expressions):
             return answer
         matches = [[self._positions[rule] for rule in rules] for rules in answer.matches]
         for i, event in enumerate(events):
@@ -80,28 +77,4 @@ class WarmUpMatcher:
         return Answer(matches, refused)
 
     def _holding(self, event: Event) -> list[int]:
-        values = self._reader.flatten(event)
-        return [at for gate, tests in self._groups if gate(values) for at, test in tests if test(values)]
-
-    def _grouped(self, positions: Sequence[int]) -> list[tuple[Test, list[tuple[int, Test]]]]:
-        groups: dict[tuple[Expression, ...], list[tuple[int, Test]]] = {}
-        for position in positions:
-            parts = tuple(conjuncts(self._expressions[position]))
-            rest = _lazy(And(parts[_SHARED_CONJUNCTS:]))
-            groups.setdefault(parts[:_SHARED_CONJUNCTS], []).append((position, rest))
-        return [(_lazy(And(gate)), tests) for gate, tests in groups.items()]
-
-
-def _lazy(conjunction: And) -> Test:
-    """Compile each conjunct when it is first reached: most never are."""
-    compiled: list[Test] = []
-
-    def test(values: Values) -> bool:
-        for i, child in enumerate(conjunction.children):
-            if i == len(compiled):
-                compiled.append(compile_expression(child))
-            if not compiled[i](values):
-                return False
-        return True
-
-    return test
+        return self._unindexed.holding(self._reader.flatten(event))

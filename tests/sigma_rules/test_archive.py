@@ -16,6 +16,7 @@ import sigma.types as types
 
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import Test, compile_expression
+from pubsub_cluster.sigma_rules.detection.unindexed import UnindexedRules
 from pubsub_cluster.sigma_rules.documents import read_documents
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.logsources import default_logsources
@@ -103,10 +104,12 @@ def test_made_events() -> None:
     outcomes: Counter[bool] = Counter()
     fired = set()
     for rule, oracle, test in matchers():
+        unindexed = UnindexedRules({0: rule.expression})
         for _ in range(MADE_EVENTS_PER_RULE):
             event = made_event(oracle, rng)
             expected = oracle.holds(event)
-            assert test(flatten_event(normaliser.normalise(event))) is expected, (rule.where, event)
+            values = flatten_event(normaliser.normalise(event))
+            assert test(values) is bool(unindexed.holding(values)) is expected, (rule.where, event)
             outcomes[expected] += 1
             if expected:
                 fired.add(rule.id)

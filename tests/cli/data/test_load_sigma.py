@@ -49,8 +49,8 @@ def folder(tmp_path: Path) -> Path:
     rules = {
         "one": rule_text(DETECTION),
         "two": rule_text(DETECTION, rule_id=SECOND_ID),
-        "three": rule_text(DETECTION, rule_id=RULE_ID[:-1] + "3").replace("windows", "linux"),
-        "four": rule_text("sel:\n    a|hour: 3\ncondition: sel", rule_id=RULE_ID[:-1] + "4"),
+        "three": rule_text(DETECTION, rule_id=RULE_ID[:-1] + "3").replace("windows", "macos"),
+        "four": rule_text("sel:\n    a|week: 3\ncondition: sel", rule_id=RULE_ID[:-1] + "4"),
     }
     for name, text in rules.items():
         (tmp_path / f"{name}.yml").write_text(text)
@@ -73,8 +73,8 @@ def test_dry_run(folder: Path) -> None:
     assert result.exit_code == 0
     lines = result.stdout.splitlines()
     assert [line.split("  ")[0] for line in lines[2:]] == ["loaded", "loaded", "not applicable", "refused"]
-    assert "timestamp part" in lines[-1] or "unsupported modifier" in lines[-1]
-    assert "no mapping for its log source: product linux" in lines[-2]
+    assert "timestamp part" in lines[-1] or "time modifier" in lines[-1]
+    assert "no mapping for its log source: product macos" in lines[-2]
     assert "Would load 2 of 4 rules; refused 1, not applicable 1." in result.stderr
     assert "2 high" in result.stderr and "Predicates: 4" in result.stderr
 
@@ -105,7 +105,7 @@ def test_a_dry_run_prices_rules_by_a_sample(folder: Path, tmp_path: Path) -> Non
 
 def test_a_users_table(folder: Path, tmp_path: Path) -> None:
     own = tmp_path / "own.toml"
-    own.write_text('[[logsource]]\nproduct = "linux"\nwhere = { os = ["linux"] }')
+    own.write_text('[[logsource]]\nproduct = "macos"\nwhere = { os = ["linux"] }')
     body = json.loads(run(str(folder), "--dry-run", "--json", "--logsources", str(own)).stdout)
     assert (body["loaded"], body["not_applicable"]) == (3, 0)
     own.write_text("[[sources]]")
@@ -127,7 +127,7 @@ def test_rules_are_sent_with_their_ids(folder: Path, client: SigmaClient) -> Non
     }
     assert "Loaded 1 of 4 rules; refused 2, not applicable 1." in result.stdout
     assert "four.yml" in result.stderr and "this id exists" in result.stderr
-    assert "1 rule of product linux" in result.stderr
+    assert "1 rule of product macos" in result.stderr
 
 
 def test_replace(folder: Path, client: SigmaClient) -> None:
