@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,6 +15,7 @@ from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.errors import CallerError
 
 if TYPE_CHECKING:
+    from pubsub_cluster.language.expression import Expression
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.readers import BadLine, Note, ReadOptions
 
@@ -103,6 +104,13 @@ def options_for(options: ReadOptions, is_sigma: bool, schema: Schema | None = No
     if is_sigma:
         return replace(options, text_columns=("*",), wrappers=LOG_WRAPPERS)
     return replace(options, schema=schema)
+
+
+def attribute_names(expressions: Iterable[Expression]) -> set[str]:
+    """Return the attributes that some expression uses."""
+    from pubsub_cluster.sigma_rules.detection.projection import attributes_of
+
+    return {name for each in expressions for name in attributes_of(each) if name is not None}
 
 
 def print_note(found: Note) -> None:

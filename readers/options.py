@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -35,6 +35,8 @@ class ReadOptions:
         CSV columns that stay text, exactly as written; ``*`` means all.
     schema : Schema, optional
         Gives the types of the CSV columns that it declares.
+    attributes : collection of str
+        Names that subscriptions use. A CSV column that differs from one only in case is noted.
     records : str, optional
         Dotted path of the list of records in each JSON document; ``.`` is the document itself.
     wrappers : sequence of str
@@ -55,6 +57,7 @@ class ReadOptions:
     date_format: str | None = None
     text_columns: Sequence[str] = ()
     schema: Schema | None = None
+    attributes: Collection[str] = ()
     records: str | None = None
     wrappers: Sequence[str] = ()
     plain_text: bool = False

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, json_option, note
-from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
+from pubsub_cluster.cli.inputs import (
+    attribute_names,
+    event_options,
+    options_for,
+    print_note,
+    schema_in,
+    schema_option,
+)
 from pubsub_cluster.cli.output.findings import FindingLog
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import (
@@ -169,6 +176,8 @@ def match(
     every, book = book, book.valid_at(time.time_ns() // 1_000)
     invalid_count = len(every.rules) - len(book.rules)
     options = replace(options_for(read_options, book.is_sigma, book.schema), plain_text=bool(assumed))
+    if not book.is_sigma:
+        options = replace(options, attributes=attribute_names(book.expressions))
     run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
     note_some("Warning", book.warnings)

@@ -36,6 +36,9 @@ _TO_PYTHON = {mark: str.maketrans(mark, ".", other + _GROUPING) for mark, other 
 _NUMBER_LENGTH_MAX = 400
 _CODE = re.compile(r"0\d+|\+\d{8,}")  # postal codes and telephone numbers
 _QUANTITY = re.compile(r"[-+]?([$€£¥] ?-?\d[\d.,]*|\d[\d.,]*(\s?[%$€£¥]|\s[^\d\s]{1,4}|-))|\(\d[\d.,]*\)")
+_UNSORTABLE_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:[-+\d:.Z]+|T[\d:.]+[-+][\d:]+)")
+_DATE_NAME = re.compile(r"(?i)(\b|_)(date|day|datum|timestamp)(\b|_)")
+_DAY_NUMBER = re.compile(r"[345]\d{4}([.,]\d+)?")  # 1982 to 2064 in a spreadsheet
 _LOCAL_DATE = re.compile(
     r"(\d\d?([-./])\d\d?\2\d{4}|\d+/\d\d?/\d\d?|\d\d?[- ][A-Z][a-z]{2}[- ]\d{2,4})( .*)?"
 )
@@ -100,6 +103,11 @@ class CellReader:
         elif len(numbers) >= half:
             column.kind = Kind.NUMBER
             self.decimal = self.decimal or detect_decimal(numbers, self.separator)
+            if _DATE_NAME.search(column.name) and all(map(_DAY_NUMBER.fullmatch, numbers)):
+                self._source.note(
+                    f"column {column.name!r} may hold a spreadsheet's day numbers, like {numbers[0]}. "
+                    "To compare them as dates, save them like 2026-01-31."
+                )
         elif sum(cell.lower() in BOOLEANS for cell in sample) > half:
             column.kind = Kind.BOOLEAN
         else:
@@ -178,6 +186,8 @@ class CellReader:
         """Say so if a text column looks as if it would be compared as numbers or dates."""
         if _LOCAL_DATE.fullmatch(example := sample[0]):
             advice = "To compare them as dates, give their format, for example --date-format %d/%m/%Y."
+        elif _UNSORTABLE_TIME.fullmatch(example):
+            advice = "To compare them as times, declare the column as a timestamp in a schema."
         elif (number_count + sum(map(bool, map(_QUANTITY.fullmatch, sample)))) * 4 > len(sample):
             example = next(cell for cell in sample if not _is_number(cell))
             advice = "To compare them as numbers, remove units and words."

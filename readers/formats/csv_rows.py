@@ -53,6 +53,7 @@ def read_csv(source: Source) -> Iterator[Block]:
         csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
         dialect = dialect_of(source)
         check_header(source, dialect)
+        _note_other_case(source, dialect)
         yield from _CsvFile(source, dialect).blocks()
 
 
@@ -77,6 +78,15 @@ def check_header(source: Source, dialect: CsvDialect) -> None:
         )
     if unknown := sorted(set(source.options.text_columns) - {"*", *dialect.columns}):
         source.note(f"--text names {unknown[0]!r}, which is not a column.")
+
+
+def _note_other_case(source: Source, dialect: CsvDialect) -> None:
+    schema = source.options.schema
+    wanted = {*source.options.attributes, *(each.name for each in (schema.attributes if schema else ()))}
+    absent = {name.casefold(): name for name in wanted.difference(dialect.columns)}
+    for column in dialect.columns:
+        if name := absent.get(column.casefold()):
+            source.note(f"column {column!r} is not the attribute {name!r}: names are case-sensitive.")
 
 
 class _CsvFile:

@@ -6,7 +6,6 @@ import json
 import re
 import shlex
 from collections.abc import Iterator
-from itertools import islice
 
 from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.language.errors import EventError
@@ -20,6 +19,7 @@ WRAPPER_SIZE_BYTES_MAX = 4096
 _OBJECT_LINE = re.compile(rb'^\{ ?"[^"\n]+" ?:.*\}\s*$', re.MULTILINE)
 _OPEN_DOCUMENT = re.compile(rb'\{(\s*\n(?!\{)|[^\n]*\[\s*\n|[^\n]*\n\s*["}])')
 _TOKEN = re.compile(rb'"((?:[^"\\]|\\.)*+)"\s*(:\s*(?=(\[\s*\{)?))?|[\[\]{}]')
+_NEXT_DOCUMENT = re.compile(rb"\}[ \r]*\n\s*\{")
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
 
 
@@ -46,13 +46,16 @@ def read_lines(source: Source) -> Iterator[Block]:
     """Read NDJSON. Lines are not decoded here, because the matcher scans them."""
     if path := _records_path(source):
         return _documents(source, path)
-    return _with_notes(source, source.line_blocks())
+    _note_doubts(source)
+    return source.line_blocks()
 
 
 def read_documents(source: Source) -> Iterator[Block]:
     """Read JSON in any layout. Records are numbered by position."""
     path = _records_path(source)
-    return _documents(source, path) if path else _with_notes(source, _documents(source, []))
+    if not path:
+        _note_doubts(source)
+    return _documents(source, path)
 
 
 def _documents(source: Source, path: list[str]) -> Iterator[Block]:
@@ -102,18 +105,17 @@ def _lists(head: bytes) -> Iterator[str]:
             return
 
 
-def _with_notes(source: Source, blocks: Iterator[Block]) -> Iterator[Block]:
-    """Pass blocks on, noting lone surrogates at the start and a file that may be a wrapper."""
+def _note_doubts(source: Source) -> None:
+    """Note lone surrogates at the start and a file that may be a wrapper."""
     head = source.head.rpartition(b'"')[0]
     if _SURROGATE.search(head) and repair_json(head) != head:
         source.note("half of a surrogate pair was read as U+FFFD.")
-    count = 0
-    for block in blocks:
-        if count < 2:
-            count += sum(1 for _ in islice(block.numbered(), 2))
-        yield block
     path = next(_lists(source.head), None)
-    if path and source.options.records is None and (count < 2 or path.lower() == "records"):
+    if (
+        path
+        and source.options.records is None
+        and (path.lower() == "records" or not _NEXT_DOCUMENT.search(source.head))
+    ):
         source.note(
             f"a document with the list {path!r} was read as one record. "
             f"To read the list's elements instead, use --records {shlex.quote(path)}."

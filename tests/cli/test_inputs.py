@@ -147,3 +147,19 @@ def test_members_with_the_same_name() -> None:
 def test_nothing_readable_is_an_error() -> None:
     result = run("match --rules rules -", zipped({"a\x1b.pdf": b"%PDF-"}))
     assert result.exit_code == 1 and "skipped: this is PDF" in result.stderr and "\x1b" not in result.stderr
+
+
+def test_explain_gives_the_hint_about_a_wrapper() -> None:
+    assert "--records data" in run("explain 17 --rules rules --event -", '{"data": [{"k": 1}]}').stderr
+
+
+def test_a_column_in_another_case_is_noted() -> None:
+    assert "column 'K' is not the attribute 'k'" in run("match --rules rules -", "K,x\n1,2\n").stderr
+
+
+def test_the_example_in_the_guide(capsys: pytest.CaptureFixture[str]) -> None:
+    guide = (Path(__file__).parents[2] / "docs/guides/files.md").read_text()
+    Path("alerts.csv").write_text("id;expr\n17;price > 100\n")
+    Path("orders.csv").write_text("zip;price\n10115;120,5\n")
+    exec(guide.split("```python")[1].split("```")[0], {})
+    assert capsys.readouterr().out == "['17']\n1\n"
