@@ -99,8 +99,7 @@ def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Fo
     start = source.head[:4096]
     if not (source.options.encoding or detect_encoding(start).startswith(("utf-16", "utf-32"))):
         is_binary = len(_CONTROL.findall(start)) > max(_CONTROL_SHARE_MAX * len(start), 2)
-        # A log that was truncated while it was open starts with zeros.
-        if is_binary and not NDJSON.detect(source.head):
+        if is_binary and start.strip(b"\0") and not NDJSON.detect(source.head):
             raise UnsupportedFormatError("binary data")
     source.decode()
     return choose_text(source)
@@ -109,7 +108,8 @@ def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Fo
 def event_text_format(source: Source) -> Format:
     """Choose among the text formats for events. The file's name decides only where its content does not."""
     options, is_csv_name = source.options, source.suffix in (".csv", ".tsv")
-    if not source.head.strip():
+    # A log that was truncated while it was open starts with zeros.
+    if not source.head.strip(b"\0").strip():
         return NDJSON
     for line_count in (1, 2):
         source.wait_for_lines(line_count)

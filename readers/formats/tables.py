@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.protocol.batch.arrow_values import json_values
 from pubsub_cluster.readers.source import encode_record
 
 _PARTITION = re.compile(r"(?:^|/)(\w+)=([^/]*)(?=/)")
@@ -74,22 +75,20 @@ def _column(array: Any) -> Any:
 
 def _values(column: Any) -> list[Any]:
     kind = column.type
-    values: list[Any] = column.to_pylist()
+    values: list[Any] = [value for chunk in column.chunks for value in json_values(chunk)]
     if pa.types.is_integer(kind) or pa.types.is_string(kind):
         return values
     if pa.types.is_floating(kind) and not pc.any(pc.is_inf(column)).as_py():
         return values
-    return [_plain(value, kind) for value in values]
+    return list(map(_plain, values))
 
 
-def _plain(value: Any, kind: Any) -> Any:
+def _plain(value: Any) -> Any:
     """Convert what JSON would lose or spell differently."""
     if isinstance(value, list):
-        if pa.types.is_map(kind):
-            return {str(key): _plain(item, kind.item_type) for key, item in value}
-        return [_plain(item, getattr(kind, "value_type", kind)) for item in value]
-    if isinstance(value, dict) and pa.types.is_struct(kind):
-        return {field.name: _plain(value[field.name], field.type) for field in kind}
+        return list(map(_plain, value))
+    if isinstance(value, dict):
+        return {_plain(key): _plain(item) for key, item in value.items()}
     if isinstance(value, bytes):
         return value.decode(errors="replace")
     if isinstance(value, float) and math.isinf(value):

@@ -27,6 +27,6 @@ def test_every_dependency_is_pinned_within_its_range(python: str) -> None:
     }
     declared = itertools.chain(PROJECT["dependencies"], *PROJECT["optional-dependencies"].values())
     for wanted in map(Requirement, declared):
-        if wanted.name != PROJECT["name"]:
+        if wanted.name != PROJECT["name"] and (wanted.marker is None or wanted.marker.evaluate(environment)):
             pinned = pins.get(canonicalize_name(wanted.name))
             assert pinned and pinned in wanted.specifier, f"{wanted}: run `make constraints UPGRADE=`"

@@ -29,7 +29,7 @@ def test_load_and_publish_read_packed_files_with_a_mark(
     path.write_bytes(gzip.compress(MARK + b'{"expr": "a = 1", "id": "x"}\n\na = 2\n'))
     client = RecordingClient()
     with monkeypatch.context() as patched:
-        patched.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: client)
+        patched.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: client)
         assert CliRunner().invoke(cli, ["load", str(path)]).exit_code == 0
     assert [item["expr"] for item in client.items] == ["a = 1", "a = 2"]
     path.write_bytes(gzip.compress(MARK + b'[{"a": 1}, {"a": 2}]'))
@@ -42,7 +42,7 @@ def test_a_torn_file_counts_up_to_there(tmp_path: Path, monkeypatch: pytest.Monk
     path = tmp_path / "x.gz"
     path.write_bytes(gzip.compress(b"a = 1\n" * 50_000)[:-8])
     client = RecordingClient()
-    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: client)
+    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: client)
     result = CliRunner().invoke(cli, ["load", str(path)])
     assert result.exit_code == 1
     assert "x.gz: the file cannot be read" in result.stderr and len(client.items) == 50_000

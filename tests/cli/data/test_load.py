@@ -95,7 +95,7 @@ def test_bad_lines_cost_only_themselves(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_load_reports_lines_by_number(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: RecordingClient())
+    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: RecordingClient())
     text = 'a = 1\n{"expr"\nbad\n'
     result = CliRunner().invoke(cli, ["load", "-"], input=text)
     assert result.exit_code == 1
@@ -106,7 +106,7 @@ def test_load_reports_lines_by_number(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_load_as_json(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: RecordingClient())
+    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: RecordingClient())
     result = CliRunner().invoke(cli, ["load", "-", "--json"], input="a = 1\nbad\n")
     body = json.loads(result.stdout)
     assert result.exit_code == 1
@@ -224,7 +224,7 @@ def test_a_load_that_is_broken_off_says_how_far_it_came(
     path = tmp_path / "lines"
     path.write_bytes(b"a = 1\n{]\nb = 2\nc = 3\nd = 4\n")
 
-    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_: Dying())
+    monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: Dying())
     told = CliRunner().invoke(cli, ["load", str(path)]).stderr
     assert "Loaded 2 subscriptions up to line 3" in told and "Line 2" in told
     assert "the others are loaded" not in told

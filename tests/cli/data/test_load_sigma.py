@@ -60,7 +60,7 @@ def folder(tmp_path: Path) -> Path:
 @pytest.fixture
 def client(monkeypatch: pytest.MonkeyPatch) -> SigmaClient:
     found = SigmaClient()
-    monkeypatch.setattr(common, "connect_client", lambda *_: found)
+    monkeypatch.setattr(common, "connect_client", lambda *_, **__: found)
     return found
 
 

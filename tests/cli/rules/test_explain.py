@@ -259,5 +259,5 @@ def test_an_id_needs_a_running_cluster_and_a_mistyped_expression_does_not(
         result = call(*arguments, "--data", tmp_path, "--event", event_file)
         assert result.exit_code == 1
         assert "no cluster is running" in result.stderr and "--rules PATH" in result.stderr
-    result = call("n == 3", "--event", event_file)
+    result = call("n = = 3", "--event", event_file)
     assert result.exit_code == 1 and "cluster" not in result.stderr
