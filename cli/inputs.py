@@ -53,9 +53,9 @@ def event_options(command: _Command) -> _Command:
     return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS)
 
 
-def csv_options(command: _Command) -> _Command:
+def csv_options(command: _Command, with_separator: bool = True) -> _Command:
     """Add only the options for CSV events; the command receives them as `read_options`."""
-    names = ("encoding", "separator", "header_line")
+    names = ["encoding", "header_line", *(["separator"] if with_separator else [])]
     return _with_options(command, {name: _FILE_OPTIONS[name] for name in names} | _VALUE_OPTIONS)
 
 

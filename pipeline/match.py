@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import partial, reduce
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import types as T
 from pyspark.sql.pandas.types import to_arrow_type
 
+from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, listing_of, skipping_bad_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.engine import Selection
@@ -214,9 +215,7 @@ def match_input(
         for bundle, selection in enumerate(_selections(generation, choose_plan(generation, room_bytes)))
         for frame, read in events.feeds
     ]
-    return with_inputs(
-        reduce(lambda left, right: left.union(right), results), [*events.places, generation.folder]
-    )
+    return with_inputs(union_of(results), [*events.places, generation.folder])
 
 
 def explain(layout: str | Path | LayoutGeneration, room_bytes: int | None = None) -> Plan:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
-from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.inputs import csv_options
+from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -17,7 +20,8 @@ from pubsub_cluster.pipeline.outputs import check_output
 if TYPE_CHECKING:
     from pubsub_cluster.benchmarks.flights.alerts import Alert
     from pubsub_cluster.language.schema import Schema
-    from pubsub_cluster.pipeline.prepare.raw import BadFile
+    from pubsub_cluster.pipeline.io.bad_files import BadFile
+    from pubsub_cluster.readers.options import ReadOptions
 
 REASONS_SHOWN_MAX = 12
 FILES_SHOWN_MAX = 12
@@ -65,14 +69,14 @@ def _schema_option(required: bool) -> Callable[[Callable[..., R]], Callable[...,
 @click.option("--map-file", type=click.Path(path_type=Path, exists=True, dir_okay=False),
               help='TOML file of `old = "new"` lines, equivalent to --map.')  # fmt: skip
 @click.option("--id", "id_column", metavar="COLUMN", help="Event id column.")
-@click.option("--format", "form", type=click.Choice(["csv", "ndjson", "parquet"]),
-              help="Input format [default: by file extension].")  # fmt: skip
+@format_options
 @click.option(
     "--missing",
     metavar="TEXT",
     help="CSV text for a missing value, such as NA; empty fields always count as missing.",
 )
-@click.option("--separator", metavar="TEXT", help="CSV field separator [default: a comma].")
+@click.option("--separator", metavar="TEXT", help="CSV field separator [default: detected].")
+@partial(csv_options, with_separator=False)  # this command also takes a separator of several characters
 @_shared_options
 @click.pass_context
 def events(
@@ -83,6 +87,8 @@ def events(
     map_file: Path | None,
     id_column: str | None,
     form: str | None,
+    is_table: bool,
+    read_options: ReadOptions,
     missing: str | None,
     separator: str | None,
     output: str,
@@ -92,7 +98,7 @@ def events(
 ) -> None:
     """Turn raw tables into events.
 
-    RAW are CSV (with a header), NDJSON or Parquet files, folders or glob patterns. Columns are mapped to
+    RAW are files, folders, glob patterns or tables, as for `pipeline match`. Columns are mapped to
     schema attributes and validated as in a cluster; other columns are ignored. Valid events go to
     DIR/events, and errors to DIR/rejects with file, row, column, reason and value. Unreadable files are
     skipped and reported. The exit code is 1 if anything is rejected.
@@ -110,6 +116,8 @@ def events(
     check_output(output, output_kinds.EVENTS, [*paths, schema_file, map_file])
     mapping = renames(maps, map_file)
     schema = _read_schema(schema_file)
+    form = "table" if is_table else form
+    separator = "\t" if separator in ("tab", "\\t") else separator
     options = {name: text for name, text in (("nullValue", missing), ("sep", separator)) if text is not None}
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
@@ -119,7 +127,7 @@ def events(
 
         found = prepare_events(
             spark, paths, schema, output, form=form, mapping=mapping, id_column=id_column, options=options,
-            overwrite=overwrite, on_stage=stages.say,
+            csv=read_options, overwrite=overwrite, on_stage=stages.say,
         )  # fmt: skip
     _report_events(found, as_json, stages.seconds)
     if found.rejected or found.bad_files:
@@ -268,8 +276,10 @@ def _report_events(found: Any, as_json: bool, seconds: float) -> None:
     click.echo(f"{rows}: {found.written:,} events, {found.rejected:,} rejected; {seconds:.1f} s.")
     click.echo(f"Events: {found.events}")
     _print_rejected(found.reasons, found.rejects, found.bad_files)
+    for text in found.notes:
+        note(printable(f"Note: {text}"))
     if found.left_out:
-        note(f"Ignored undeclared columns: {', '.join(found.left_out)}")
+        note(printable(f"Ignored undeclared columns: {', '.join(found.left_out)}"))
     if found.without_column:
         note(f"Attributes without a column: {', '.join(found.without_column)}")
 

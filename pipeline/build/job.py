@@ -45,8 +45,8 @@ from pubsub_cluster.pipeline.build.parts import (
     write_sample,
 )
 from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES
+from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
-from pubsub_cluster.pipeline.prepare.raw import LEAVE_OUT, bad_file
 from pubsub_cluster.shm.files.layout_folder import (
     ChangesInfo,
     LayoutGeneration,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial, reduce
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,6 +23,7 @@ from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
@@ -116,7 +117,7 @@ def count_events(
 def _count(events: EventInput) -> Statistics:
     work = partial(count_batches, schema=events.needs.schema)
     parts = [frame.mapInArrow(partial(work, read=read), _PART) for frame, read in events.feeds]
-    return _merged(reduce(lambda left, right: left.union(right), parts), events.task_count)
+    return _merged(union_of(parts), events.task_count)
 
 
 def count_batches(

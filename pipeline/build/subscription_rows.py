@@ -20,8 +20,8 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
+from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.prepare.raw import LEAVE_OUT, bad_file
 from pubsub_cluster.protocol.subscription_lines import read_item
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 UNREADABLE = "the file cannot be read"
+LEAVE_OUT = "Remove or repair the file. `pipeline prepare` skips and reports unreadable files."
 CAUSE_SHOWN_MAX = 1_024
 _FAILED = re.compile(r"Encountered error while reading file (\S+?)\.(?=\s)")
 _CAUSED = re.compile(r"^Caused by: (?:[\w$]+\.)*[\w$]+: ((?:(?!\n\tat ).|\n(?!\tat ))*)", re.M)

@@ -7,7 +7,8 @@ DataFrame each, so no value is cast to another file's type.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from functools import reduce
 from typing import NamedTuple
 
 from pyspark.errors import AnalysisException
@@ -80,6 +81,11 @@ def read_frames(
             fields += [T.StructField(name, _PARTITION_TYPES[types[name]]) for name in names]
             frames.append(reader.files(some, T.StructType(fields), base))
     return Frames(frames, listing.without(reader.bad))
+
+
+def union_of(frames: Iterable[DataFrame]) -> DataFrame:
+    """Concatenate one or more DataFrames by column name."""
+    return reduce(lambda left, right: left.unionByName(right, allowMissingColumns=True), frames)
 
 
 class _Reader:

@@ -7,7 +7,6 @@ DataFrame holds the rows. On the *direct* route it holds task numbers, and the w
 from __future__ import annotations
 
 import dataclasses
-import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
@@ -22,7 +21,6 @@ from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
 from pubsub_cluster.pipeline.io.csv_files import survey_csv, whole_files
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames
 from pubsub_cluster.pipeline.io.listing import Listing
-from pubsub_cluster.pipeline.io.partitions import partition_value
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, ROW, column_named, numbered, plain_file
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns, read_packed
@@ -32,7 +30,6 @@ from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, BatchReader,
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import assign_files
-from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")
@@ -169,13 +166,7 @@ def _direct_input(
     id_type = _id_type(footers.columns, needs)
     cores = int(spark.conf.get("spark.sql.shuffle.partitions", "2") or 2)
     assigned = assign_files(footers.sizes, cores, tasks)
-    folders = {posixpath.dirname(file): one.values for file, one in listing.files.items() if one.values}
-    partitions = {
-        folder: {name: partition_value(text, footers.partition_types[name]) for name, text in texts.items()}
-        for folder, texts in folders.items()
-    }
-    kept = frozenset(_names(filter(needs.keeps, footers.columns)))
-    read = SliceReader(pack_tasks(assigned), kept, needs.event_id, partitions)
+    read = footers.reader(listing, needs, assigned)
     feed = Feed(spark.range(0, len(assigned), 1, max(len(assigned), 1)), read)
     return EventInput(
         [feed], id_type, needs, footers.columns, "direct", "it is local Parquet", task_count=len(assigned)

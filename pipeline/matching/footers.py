@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -12,9 +13,16 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing
-from pubsub_cluster.pipeline.io.partitions import partition_types
+from pubsub_cluster.pipeline.io.partitions import partition_types, partition_value
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
-from pubsub_cluster.pipeline.matching.slices import READ_ERRORS, open_parquet, raise_unless_damage
+from pubsub_cluster.pipeline.matching.plan import FileSlice
+from pubsub_cluster.pipeline.matching.slices import (
+    READ_ERRORS,
+    SliceReader,
+    open_parquet,
+    pack_tasks,
+    raise_unless_damage,
+)
 
 _SPARK_KEY = b"org.apache.spark."
 _READ_DIFFERENTLY = ("binary", "large_binary", "duration", "extension")
@@ -27,6 +35,16 @@ class Footers(NamedTuple):
     sizes: dict[str, int]
     columns: list[TableColumn]
     partition_types: dict[str, str]
+
+    def reader(self, listing: Listing, needs: Needs, tasks: list[list[FileSlice]]) -> SliceReader:
+        """Return the function with which workers read these files."""
+        folders = {posixpath.dirname(file): one.values for file, one in listing.files.items() if one.values}
+        partitions = {
+            folder: {name: partition_value(text, self.partition_types[name]) for name, text in texts.items()}
+            for folder, texts in folders.items()
+        }
+        kept = frozenset(column.name for column in self.columns if needs.keeps(column))
+        return SliceReader(pack_tasks(tasks), kept, needs.event_id, partitions)
 
 
 def read_footers(listing: Listing, needs: Needs) -> Footers | str:

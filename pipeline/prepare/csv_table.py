@@ -28,6 +28,9 @@ from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source
 
+STAND_IN_SEPARATOR = "\x01"
+"""Replaces a separator of several characters, which `csv` does not take."""
+
 _ROWS_PER_BATCH = 8_192
 
 
@@ -42,11 +45,14 @@ class CsvTable(NamedTuple):
         Its schema declares the columns under their names in the files.
     missing : str or None
         Text that stands for a missing value in any column.
+    separator : str
+        As the user gave it.
     """
 
     columns: list[str]
     options: ReadOptions
-    missing: str | None
+    missing: str | None = None
+    separator: str = ""
 
     def read(self, lines: DataFrame, file_count: int) -> DataFrame:
         """Return the rows of the files in a DataFrame of lines."""
@@ -86,6 +92,8 @@ class CsvTable(NamedTuple):
     def _plain(self, text: str, column: Column, cells: CellReader) -> str | None:
         if text in ("", self.missing):
             return None
+        if len(self.separator) > 1:
+            text = text.replace(STAND_IN_SEPARATOR, self.separator)
         try:
             value = text if column.domain is None else cells.value(column, text, 0)
         except PubSubError as error:

@@ -17,7 +17,7 @@ from pyspark.sql import types as T
 
 from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import EventReader
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 
 NUMBER_TEXT = r"\A *[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)? *\z"
@@ -27,6 +27,14 @@ TIMESTAMP_TEXT = (
     r"([.][0-9]+)?([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])\z"
 )
 OUT_OF_RANGE = "is outside the range of a double"
+_SHORT_TIMESTAMP_TEXT = (
+    r"\A([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9]{2}:[0-9]{2})(:[0-9]{2}(?:[.][0-9]+)?)?"
+    r"(?:[Zz]| UTC| ?([+-][0-9]{2})(?::?([0-9]{2}))?)?)?\z"
+)
+_NULL_TYPES = {
+    DomainKind.INTEGER: "long", DomainKind.FLOAT: "long", DomainKind.BOOLEAN: "boolean",
+    DomainKind.TIMESTAMP: "timestamp",
+}  # fmt: skip
 _TWO_63 = 2.0**63
 _LISTED = (DomainKind.ENUMERATED, DomainKind.HIERARCHICAL)
 
@@ -69,7 +77,7 @@ def checked(
     messages = _ErrorMessages(attribute, limits)
     domain = attribute.domain
     if isinstance(kind, T.NullType):
-        return CheckedColumn(F.lit(None).cast("string"), F.lit(None).cast("string"))
+        return CheckedColumn(F.lit(None).cast(_NULL_TYPES.get(domain, "string")), F.lit(None).cast("string"))
     if isinstance(kind, T.StringType):
         return _of_text(raw, domain, messages, limits, parse_text)
     if isinstance(kind, T.BooleanType):
@@ -77,8 +85,13 @@ def checked(
     whole = _whole(raw, kind)
     if whole is not None:
         return _of_whole(whole, domain, messages)
+    if isinstance(kind, T.DecimalType) and domain is DomainKind.INTEGER:
+        fits = (raw % 1 == 0) & raw.between(INT64_MIN, INT64_MAX)
+        return CheckedColumn(F.when(fits, raw.cast("long")), messages.outside)
+    if isinstance(kind, T.DecimalType) and domain is DomainKind.FLOAT and kind.precision - kind.scale > 15:
+        return CheckedColumn(raw, messages.outside)  # a double would not hold all its whole values
     if isinstance(kind, T.FloatType | T.DoubleType | T.DecimalType):
-        return _of_double(raw.cast("double"), kind, domain, messages)
+        return _of_double(raw.cast("double"), domain, messages)
     return None
 
 
@@ -161,13 +174,11 @@ def _of_whole(whole: Column, domain: DomainKind, messages: _ErrorMessages) -> Ch
     return None
 
 
-def _of_double(
-    number: Column, kind: T.DataType, domain: DomainKind, messages: _ErrorMessages
-) -> CheckedColumn | None:
+def _of_double(number: Column, domain: DomainKind, messages: _ErrorMessages) -> CheckedColumn | None:
     reason = F.when(F.isnan(number), messages.not_a_number).otherwise(messages.outside)
     if domain is DomainKind.FLOAT:
         return CheckedColumn(F.when(~F.isnan(number), number), reason)
-    if domain is DomainKind.INTEGER and not isinstance(kind, T.DecimalType):
+    if domain is DomainKind.INTEGER:
         return CheckedColumn(_whole_of_double(number), reason)
     return None
 
@@ -245,4 +256,15 @@ def _timestamp_us(text: Column) -> Column:
     digits = F.regexp_extract(text, r"[.]([0-9]{1,6})", 1)
     micros = F.when(digits == "", F.lit(0)).otherwise(F.rpad(digits, 6, "0").try_cast("long"))
     instant = ((days * 1440 + utc_minutes) * 60 + second) * 1_000_000 + micros
-    return F.when(text.rlike(TIMESTAMP_TEXT), F.when(is_right, instant.cast("long")))
+    strict = F.when(text.rlike(TIMESTAMP_TEXT), F.when(is_right, instant.cast("long")))
+    return strict.when(text.rlike(_SHORT_TIMESTAMP_TEXT), _short_timestamp_us(text))
+
+
+def _short_timestamp_us(text: Column) -> Column:
+    """Read a timestamp that lacks its time, seconds or offset, in UTC and not in the session's zone."""
+
+    def group(number: int, default: str) -> Column:
+        return F.regexp_replace(F.regexp_extract(text, _SHORT_TIMESTAMP_TEXT, number), r"\A\z", default)
+
+    time = F.concat(group(2, "00:00"), group(3, ":00"), group(4, "+00"), F.lit(":"), group(5, "00"))
+    return F.unix_micros(F.try_to_timestamp(F.concat_ws("T", group(1, ""), time)))

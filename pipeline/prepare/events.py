@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from pyspark.sql import DataFrame, Observation, SparkSession
@@ -11,33 +12,25 @@ from pyspark.sql import functions as F
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.lines import LineReader, reader_of_lines
+from pubsub_cluster.pipeline.io.bad_files import BadFile
+from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.positions import BLOCK, column_named, numbered, plain_file
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.raw import (
-    BadFile,
-    files_of,
-    format_of,
-    numbered,
-    read_lines,
-    read_tables,
-    rejects_of_files,
-    without_bad_files,
-)
+from pubsub_cluster.pipeline.prepare.sources import InputValidator, ValidatedInput
 from pubsub_cluster.pipeline.prepare.tables import (
-    BLOCK,
     EVENT_ID,
     REJECTED,
     good_events,
-    left_out,
-    map_columns,
     rejected_values,
-    validate,
+    rejects_of_files,
 )
+from pubsub_cluster.readers.options import ReadOptions
 
 EVENTS_FOLDER, REJECTS_FOLDER = "events", "rejects"
-FORMATS = ("csv", "ndjson", "parquet")
+_EARLY_US = 60 * 86_400 * 10**6
+"""Today's seconds or milliseconds, taken as microseconds, fall within this time after the epoch."""
 
 
 class PreparedEvents(NamedTuple):
@@ -53,9 +46,11 @@ class PreparedEvents(NamedTuple):
         Rejected values, records or files by reason; a row may have several bad values.
     bad_files : tuple of BadFile
     left_out : list of str
-        Columns without a declared attribute; not tracked for NDJSON.
+        Columns without a declared attribute.
     without_column : list of str
         Attributes that no column was found for.
+    notes : tuple of str
+        How the files were read, and likely mistakes.
     """
 
     events: str
@@ -68,14 +63,7 @@ class PreparedEvents(NamedTuple):
     bad_files: tuple[BadFile, ...]
     left_out: list[str]
     without_column: list[str]
-
-
-class _ValidatedInput(NamedTuple):
-    """Validated rows, their source, and the unmatched columns and attributes."""
-
-    validated: DataFrame
-    source: DataFrame
-    unused: tuple[list[str], list[str]]
+    notes: tuple[str, ...] = ()
 
 
 def prepare_events(
@@ -88,6 +76,7 @@ def prepare_events(
     mapping: Mapping[str, str] | None = None,
     id_column: str | None = None,
     options: Mapping[str, str] | None = None,
+    csv: ReadOptions | None = None,
     limits: Limits = DEFAULT_LIMITS,
     overwrite: bool = False,
     on_stage: Callable[[str], None] = lambda _: None,
@@ -103,13 +92,15 @@ def prepare_events(
     output : str
         Folder; gets ``events`` and ``rejects``, both Parquet.
     form : str, optional
-        One of `FORMATS`; inferred from the file names by default.
+        As `format` of `match_files`.
     mapping : mapping of str to str, optional
         Maps column names to attribute names.
     id_column : str, optional
         The event id column; renamed to `EVENT_ID`.
     options : mapping of str to str, optional
-        Options for Spark's reader.
+        Options for Spark's reader. For CSV, only ``sep`` and ``nullValue``.
+    csv : ReadOptions, optional
+        Overrides the detection of a CSV file's dialect.
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
@@ -122,68 +113,67 @@ def prepare_events(
         No file, a column that is not there or is of a wrong type, or the output exists.
     """
     on_stage("listing files")
-    files = files_of(spark, paths)
-    form = form or format_of(files)
+    listing = list_input(spark, paths, form)
     renamed = dict(mapping or {}) | ({id_column: EVENT_ID} if id_column else {})
     output = absolute(output)
-    check_output(output, output_kinds.EVENTS, [*paths, *files], spark)
+    check_output(output, output_kinds.EVENTS, listing.places, spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     mode = "overwrite" if overwrite else "error"
 
-    def run(good: list[str]) -> tuple[_ValidatedInput, dict[str, int]]:
+    def run(good: Listing) -> tuple[ValidatedInput, _Counts]:
         nonlocal mode
-        on_stage("reading files" if mode != "again" else "retrying without an unreadable file")
-        made = _read_and_validate(spark, good, form, schema, renamed, options, limits)
-        counts = _Counts(made.validated)
-        how, mode = ("overwrite" if mode == "again" else mode), "again"
+        on_stage("retrying without an unreadable file" if good.bad else "reading files")
+        made = validator.read(good)
+        counts = _Counts(made.validated, schema)
+        how, mode = mode, "overwrite"
         write_parquet(good_events(counts.frame), events, how)
-        return made, counts.get()
+        return made, counts
 
-    (made, counts), bad = without_bad_files(files, run)
-    on_stage("writing rejects")
-    reject_rows = rejects_of_files(spark, bad)
-    if counts["rejected"]:
-        found = rejected_values(made.validated)
-        found = numbered(found, made.source) if BLOCK in found.columns else found
-        reject_rows = reject_rows.unionByName(found.select(reject_rows.columns))
-    write_parquet(reject_rows, rejects, "overwrite")
+    with ExitStack() as cleanup:
+        validator = InputValidator(
+            spark, schema, renamed, options or {}, csv or ReadOptions(), limits, cleanup
+        )
+        made, counted = skipping_bad_files(listing, run)
+        counts = counted.get()
+        on_stage("writing rejects")
+        reject_rows = rejects_of_files(spark, made.listing.bad)
+        if counts["rejected"]:
+            found = rejected_values(made.validated)
+            found = numbered(found, made.source) if BLOCK in found.columns else found
+            reject_rows = reject_rows.unionByName(found.withColumn("file", plain_file("file")))
+        write_parquet(reject_rows, rejects, "overwrite")
     reasons = (
         spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count"), "reason").collect()
     )
     return PreparedEvents(
-        events, rejects, len(files) - len(bad), counts["rows"], counts["rows"] - counts["rejected"],
-        counts["rejected"], {row["reason"]: row["count"] for row in reasons}, tuple(bad), *made.unused,
+        events, rejects, len(made.listing.files), counts["rows"], counts["rows"] - counts["rejected"],
+        counts["rejected"], {row["reason"]: row["count"] for row in reasons}, made.listing.bad,
+        made.left_out, made.without_column, (*listing.notes, *made.notes, *counted.notes()),
     )  # fmt: skip
 
 
-def _read_and_validate(
-    spark: SparkSession,
-    files: list[str],
-    form: str,
-    schema: Schema,
-    renamed: dict[str, str],
-    options: Mapping[str, str] | None,
-    limits: Limits,
-) -> _ValidatedInput:
-    if form == "ndjson":
-        source = read_lines(spark, files)
-        id_name = EVENT_ID if EVENT_ID in renamed.values() else None
-        spark_schema = LineReader(schema, limits, renamed, id_name).spark_schema
-        validated = source.mapInArrow(reader_of_lines(schema, limits, renamed, id_name), spark_schema)
-        return _ValidatedInput(validated, source, ([], []))
-    source = read_tables(spark, files, form, options)
-    mapped = source.transform(map_columns(renamed))
-    validated = mapped.transform(validate(schema, limits, parse_text=form == "csv"))
-    return _ValidatedInput(validated, source, left_out(mapped, schema))
-
-
 class _Counts:
-    """Counts total and rejected rows while a DataFrame is written."""
+    """Counts all rows, rejected rows and suspiciously early timestamps while a DataFrame is written."""
 
-    def __init__(self, validated: DataFrame) -> None:
+    def __init__(self, validated: DataFrame, schema: Schema) -> None:
         self._observed = Observation()
         rows, rejected = F.count(F.lit(1)).alias("rows"), F.count_if(REJECTED).alias("rejected")
-        self.frame = validated.observe(self._observed, rows, rejected)
+        times = {name for name, kind in validated.dtypes if kind == "timestamp"}
+        self._times = [one.name for one in schema.attributes if one.name in times and one.unit is None]
+        early = [
+            F.count_if(F.unix_micros(column_named(name)).between(1, _EARLY_US)).alias(f"early{number}")
+            for number, name in enumerate(self._times)
+        ]
+        self.frame = validated.observe(self._observed, rows, rejected, *early)
+
+    def notes(self) -> list[str]:
+        """Return a warning for each attribute whose numbers were probably not microseconds."""
+        return [
+            f"{count:,} value(s) of {name!r} are in early 1970, and numbers count microseconds. Give the "
+            'attribute a "unit" in the schema or, for CSV, use --date-format.'
+            for number, name in enumerate(self._times)
+            if (count := self.get()[f"early{number}"])
+        ]
 
     def get(self) -> dict[str, int]:
         """Return the counts; once the table has been written."""

@@ -16,19 +16,20 @@ from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.io.listing import literal
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, numbered, plain_file, with_positions
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.events import EVENTS_FOLDER, REJECTS_FOLDER, PreparedEvents
 from pubsub_cluster.pipeline.prepare.flight_tables import JOINS, data_folder, flights_schema
-from pubsub_cluster.pipeline.prepare.raw import numbered, read_tables, rejects_of_files
 from pubsub_cluster.pipeline.prepare.tables import (
-    BLOCK,
+    CORRUPT,
     EVENT_ID,
-    INDEX,
     REJECTED,
     good_events,
     rejected_values,
+    rejects_of_files,
     validate,
 )
 
@@ -99,10 +100,9 @@ def prepare_flights(
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     with tempfile.TemporaryDirectory(prefix="pubsub-cluster-flights-") as scratch:
         on_stage("reading tables")
-        options = {"nullValue": MISSING}
-        source = read_tables(spark, [str(_unpacked(folder, Path(scratch)))], "csv", options)
+        source = _read_csv(spark, _unpacked(folder, Path(scratch)))
         names = sorted({name for _, name, _, _ in JOINS})
-        tables = {name: read_tables(spark, [str(folder / f"{name}.csv")], "csv", options) for name in names}
+        tables = {name: _read_csv(spark, folder / f"{name}.csv") for name in names}
         named = joined_flights(source, tables).withColumn(EVENT_ID, F.col(INDEX))
         validated = named.transform(validate(schema, parse_text=True))
         seen = Observation()
@@ -121,6 +121,14 @@ def prepare_flights(
         events, rejects, 1 + len(names), counts["rows"], counts["rows"] - counts["rejected"],
         counts["rejected"], {row["reason"]: row["count"] for row in reasons}, (), [], [],
     )  # fmt: skip
+
+
+def _read_csv(spark: SparkSession, path: Path) -> DataFrame:
+    """Read one of the tables as text columns. Their dialect is known, so Spark's parser will do."""
+    reader = spark.read.options(header=True, escape='"', nullValue=MISSING, columnPruning=False)
+    columns = reader.csv(literal(str(path))).schema.add(CORRUPT, "string")
+    table = reader.csv(literal(str(path)), columns, columnNameOfCorruptRecord=CORRUPT)
+    return with_positions(table, "csv").withColumn(FILE, plain_file())
 
 
 def _unpacked(folder: Path, scratch: Path) -> Path:

@@ -31,20 +31,14 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.io.bad_files import BadFile
+from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
+from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.raw import (
-    BadFile,
-    files_of,
-    format_of,
-    numbered,
-    read_lines,
-    read_tables,
-    rejects_of_files,
-    without_bad_files,
-)
-from pubsub_cluster.pipeline.prepare.tables import FILE, ROW
+from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
 from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
@@ -221,14 +215,13 @@ def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
     return prepared.withColumn("_nth", F.row_number().over(by_id)).select(FILE, ROW, *columns)
 
 
-def read_subscriptions(spark: SparkSession, files: Sequence[str], form: str) -> DataFrame:
+def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
     """Return the lines of NDJSON files, or the rows of Parquet files, with file and number."""
+    table = union_of(frames).withColumn(FILE, plain_file())
     if form == "ndjson":
-        lines = read_lines(spark, files)
-        return numbered(lines, lines, FILE, ROW)
-    table = read_tables(spark, files, "parquet")
+        return numbered(table, table, FILE, ROW).select(F.col(LINE).alias("line"), FILE, ROW)
     if "expr" not in table.columns:
-        raise CallerError("the table has no column `expr`", seen=table.columns, remedy="Rename it.")
+        raise CallerError("the table has no column `expr`", seen=data_columns(table), remedy="Rename it.")
     known = [name for name in ("expr", *OPTIONAL_KEYS) if name in table.columns]
     return table.select(*known, FILE, ROW)
 
@@ -277,19 +270,27 @@ def prepare_subscriptions(
         No file, a column that is not there, or the output exists.
     """
     on_stage("listing files")
-    files = files_of(spark, paths)
-    form = form or format_of(files)
+    listing = list_input(spark, paths, form)
+    form = listing.format
+    if form not in ("ndjson", "parquet"):
+        raise CallerError(
+            "subscriptions cannot be read in this format", seen=form, limit=["ndjson", "parquet"]
+        )
+    # Subscriptions in a file of another name must not be lost without a reject.
+    listing = listing.without([BadFile(file, f"it is not named as {form}") for file in listing.ignored])
     output = absolute(output)
-    check_output(output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else [*paths, *files], spark)
+    check_output(output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else listing.places, spark)
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     work = preparer(schema, limits, owner, form)
     mode = "overwrite" if overwrite else "error"
 
-    def run(good: list[str]) -> tuple[DataFrame, dict[str, int]]:
+    def run(good: Listing) -> tuple[DataFrame, dict[str, int], Listing]:
         nonlocal mode
         on_stage("validating subscriptions")
+        frames, good = read_frames(spark, good)
+        good.check_readable()
         # Persisted because the result is written to two outputs.
-        validated = read_subscriptions(spark, good, form).mapInArrow(work, _SPARK)
+        validated = read_subscriptions(frames, form).mapInArrow(work, _SPARK)
         outcome = reject_duplicates(validated, replace).persist()
         seen = Observation()
         rejected = F.count_if(F.col("error").isNotNull()).alias("rejected")
@@ -300,11 +301,11 @@ def prepare_subscriptions(
         except Exception:
             outcome.unpersist()
             raise
-        return outcome, {name: int(count) for name, count in seen.get.items()}
+        return outcome, {name: int(count) for name, count in seen.get.items()}, good
 
-    (outcome, counts), bad = without_bad_files(files, run)
+    outcome, counts, listing = skipping_bad_files(listing, run)
     on_stage("writing rejects")
-    unreadable = rejects_of_files(spark, bad).select(
+    unreadable = rejects_of_files(spark, listing.bad).select(
         "file", "row", F.lit(None).cast("string").alias("line"),
         F.concat_ws(": ", "reason", "value").alias("error"), F.lit("unreadable").alias("code"),
     )  # fmt: skip
@@ -315,8 +316,8 @@ def prepare_subscriptions(
     outcome.unpersist()
     codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
-        subscriptions, rejects, len(files) - len(bad), counts["read"], counts["read"] - counts["rejected"],
-        counts["rejected"], {row["code"]: row["count"] for row in codes}, tuple(bad),
+        subscriptions, rejects, len(listing.files), counts["read"], counts["read"] - counts["rejected"],
+        counts["rejected"], {row["code"]: row["count"] for row in codes}, listing.bad,
     )  # fmt: skip
 
 

@@ -6,18 +6,18 @@ For example::
     validated.transform(good_events)      # one column per attribute, null if missing
     validated.transform(rejected_values)  # file, row, column, reason, value
 
-As in the cluster, one invalid value rejects the whole event. Columns starting with an underscore hold row
-positions (`pipeline.prepare.raw`). Undeclared attributes are dropped.
+As in the cluster, one invalid value rejects the whole event. Helper columns hold row
+positions (`pipeline.io.positions`). Undeclared attributes are dropped.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from operator import or_
 from typing import TypeAlias
 
-from pyspark.sql import Column, DataFrame
+from pyspark.sql import Column, DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
@@ -25,12 +25,21 @@ from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.schema.declarations import nearest
+from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
+from pubsub_cluster.pipeline.io.positions import (
+    BLOCK,
+    FILE,
+    HELPER_PREFIX,
+    INDEX,
+    ROW,
+    column_named,
+    data_columns,
+)
 from pubsub_cluster.pipeline.prepare.domains import CheckedColumn, checked, types_of
 
-FILE, ROW, BLOCK, INDEX = "_file", "_row", "_block", "_index"
-CORRUPT = "_corrupt"
+CORRUPT = HELPER_PREFIX + "corrupt"
 """Column holding the raw record when its fields do not match the header."""
-PROBLEMS, REJECTED = "_problems", "_rejected"
+PROBLEMS, REJECTED = HELPER_PREFIX + "problems", HELPER_PREFIX + "rejected"
 PLACE = (FILE, ROW, BLOCK, INDEX)
 EVENT_ID = "event_id"
 PROBLEM = "array<struct<column: string, reason: string, value: string>>"
@@ -57,7 +66,7 @@ def map_columns(mapping: Mapping[str, str]) -> Transform:
     """
 
     def mapped(raw: DataFrame) -> DataFrame:
-        found = _flat(raw.schema)
+        found = flat_columns(raw.schema)
         missing = [old for old in mapping if old not in found]
         if missing:
             raise CallerError(
@@ -109,12 +118,12 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
         )
 
     def validated(raw: DataFrame) -> DataFrame:
-        found = _flat(raw.schema)
+        found = flat_columns(raw.schema)
         attributes = [each for each in schema.attributes if each.name in found]
         if not attributes:
             raise CallerError(
                 "no column matches a declared attribute",
-                seen=[name for name in found if not name.startswith("_")],
+                seen=[name for name in found if not name.startswith(HELPER_PREFIX)],
                 limit=sorted(schema.names),
                 remedy="Map its columns: --map OLD=NEW",
             )
@@ -167,13 +176,13 @@ def _checked(
 def good_events(validated: DataFrame) -> DataFrame:
     """Return the valid events from the output of `validate`."""
     good = validated.filter(~F.col(REJECTED))
-    return good.select([F.col(_quoted(name)) for name in validated.columns if not name.startswith("_")])
+    return good.select([column_named(name) for name in data_columns(validated)])
 
 
 def rejected_values(validated: DataFrame) -> DataFrame:
     """Return one `REJECTS` row per problem in the output of `validate`.
 
-    File and row are null if unknown. `BLOCK` and `INDEX` are kept for `pipeline.prepare.raw.numbered`.
+    File and row are null if unknown. `BLOCK` and `INDEX` are kept for `pipeline.io.positions.numbered`.
     """
     file = F.col(FILE) if FILE in validated.columns else F.lit(None).cast("string")
     row = F.col(ROW) if ROW in validated.columns else F.lit(None).cast("long")
@@ -184,9 +193,16 @@ def rejected_values(validated: DataFrame) -> DataFrame:
     return each.select("file", "row", *kept, "one.column", "one.reason", "one.value")
 
 
+def rejects_of_files(spark: SparkSession, bad: Sequence[BadFile]) -> DataFrame:
+    """Return a reject for each file that cannot be read; columns as in `REJECTS`."""
+    return spark.createDataFrame([(file, None, None, UNREADABLE, cause) for file, cause in bad], REJECTS)
+
+
 def left_out(raw: DataFrame, schema: Schema) -> tuple[list[str], list[str]]:
     """Return the columns of a mapped table that no event will have, and the attributes without a column."""
-    found = [name for name in _flat(raw.schema) if not name.startswith("_") and name != EVENT_ID]
+    found = [
+        name for name in flat_columns(raw.schema) if not name.startswith(HELPER_PREFIX) and name != EVENT_ID
+    ]
     return (
         [name for name in found if schema.get(name) is None],
         [name for name in schema.names if name not in found],
@@ -201,18 +217,13 @@ def _problem(column: Column, reason: Column, value: Column) -> Column:
     )
 
 
-def _flat(struct: T.StructType, path: tuple[str, ...] = ()) -> dict[str, tuple[Column, T.DataType]]:
+def flat_columns(struct: T.StructType, path: tuple[str, ...] = ()) -> dict[str, tuple[Column, T.DataType]]:
     """Return the columns of a table by name; fields of a struct are columns named by their paths."""
     found: dict[str, tuple[Column, T.DataType]] = {}
     for field in struct.fields:
         inner = (*path, field.name)
         if isinstance(field.dataType, T.StructType):
-            found |= _flat(field.dataType, inner)
+            found |= flat_columns(field.dataType, inner)
         else:
-            found[".".join(inner)] = (F.col(_quoted(*inner)), field.dataType)
+            found[".".join(inner)] = (column_named(*inner), field.dataType)
     return found
-
-
-def _quoted(*path: str) -> str:
-    """Return the name of a column, or of a field of a struct, as Spark reads it."""
-    return ".".join("`" + step.replace("`", "``") + "`" for step in path)

@@ -49,15 +49,13 @@ def test_csv_with_everything_that_can_be_wrong(spark: SparkSession, tmp_path: Pa
         found = prepare_events(spark, [str(raw)], SCHEMA, str(tmp_path / "out"), on_stage=lambda _: None)
     finally:
         spark.conf.set("spark.sql.files.maxPartitionBytes", str(size))
-    assert (found.files, found.rows, found.written, found.rejected) == (2, 43, 41, 2)
-    assert {Path(bad.file).name for bad in found.bad_files} == {"b.csv", "c.csv.gz"}
-    assert any("CSV header" in bad.cause for bad in found.bad_files)
+    assert (found.files, found.rows, found.written, found.rejected) == (3, 44, 42, 2)
+    assert {Path(bad.file).name for bad in found.bad_files} == {"c.csv.gz"}
     assert by_place(found.rejects)[:2] == [("a.csv", 21, "n", "many"), ("a.csv", 34, None, "33")]
     assert [place[:3] for place in by_place(found.rejects)[2:]] == [
-        ("b.csv", None, None),
         ("c.csv.gz", None, None),
     ]
-    assert sum(found.reasons.values()) == 4
+    assert sum(found.reasons.values()) == 3
     events = rows_of(found.events)
     assert {(row["n"], row["name"]) for row in events if row["n"] in (41, 77, None)} == {
         (41, 'a "quoted", one'), (77, "seven"), (None, None),
@@ -86,7 +84,7 @@ def test_parquet_files_that_are_damaged_or_of_another_type(spark: SparkSession, 
     assert found.without_column == ["name"]
     (raw / "c.parquet").unlink()
     pq.write_table(pa.table({"number": ["x"]}), raw / "c.parquet")
-    with pytest.raises(CallerError, match="conflicting types"):
+    with pytest.raises(CallerError, match="is string, which domain integer rejects"):
         prepare_events(spark, [str(raw)], SCHEMA, str(tmp_path / "other"), mapping={"number": "n"})
     with pytest.raises(CallerError, match="none of the files can be read"):
         (raw / "c.parquet").write_bytes(b"nothing")

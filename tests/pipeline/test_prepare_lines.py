@@ -20,8 +20,8 @@ from pubsub_cluster.language.limits import Limits  # noqa: E402
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema  # noqa: E402
 from pubsub_cluster.language.syntax.json_form import expression_from_json  # noqa: E402
 from pubsub_cluster.language.syntax.text_form import parse_text  # noqa: E402
-from pubsub_cluster.pipeline.io.lines import INEXACT, LineReader  # noqa: E402
-from pubsub_cluster.pipeline.prepare.raw import without_bad_files  # noqa: E402
+from pubsub_cluster.pipeline.io.frames import LINE  # noqa: E402
+from pubsub_cluster.pipeline.prepare.lines import INEXACT, LineReader  # noqa: E402
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer  # noqa: E402
 
 SCHEMA = Schema(
@@ -52,11 +52,12 @@ def batch_of(lines: list[bytes]) -> Any:
     count = len(lines)
     return pa.RecordBatch.from_pydict(
         {
+            LINE: pa.array(lines, pa.binary()),
             "line": pa.array(lines, pa.binary()),
-            "_file": pa.array(["/raw/a.ndjson"] * count, pa.string()),
-            "_block": pa.array([0] * count, pa.int64()),
-            "_index": pa.array(range(count), pa.int64()),
-            "_row": pa.array(range(1, count + 1), pa.int64()),
+            "__psc_file": pa.array(["/raw/a.ndjson"] * count, pa.string()),
+            "__psc_block": pa.array([0] * count, pa.int64()),
+            "__psc_index": pa.array(range(count), pa.int64()),
+            "__psc_row": pa.array(range(1, count + 1), pa.int64()),
         }
     )
 
@@ -76,13 +77,10 @@ def test_events_of_lines_are_judged_as_the_language_judges_values(event: dict[st
         return  # JSON cannot spell them
     values, problems = LineReader(SCHEMA).read(json.dumps(event).encode())
     reasons = {name: reason for name, reason, _ in problems}
-    if any(isinstance(one, int) and not -(2**63) <= one < 2**63 for one in _scalars(event)):
-        assert problems and not values
-        return
     for name, value in event.items():
         reason, canonical = verdict(name, value)
-        if reason is None and len(canonical) <= 1:
-            if name == "price" and canonical and float(canonical[0]) != canonical[0]:
+        if reason is None:
+            if name == "price" and any(float(one) != one for one in canonical):
                 assert reasons[name].endswith(INEXACT)
             elif not problems:
                 found = values.get(name)
@@ -112,15 +110,17 @@ def test_a_table_of_lines_says_what_is_wrong_and_where() -> None:
     ]
     reader = LineReader(SCHEMA, mapping={"payload.n": "count", "id": "event_id"}, id_name="event_id")
     table = reader.table(batch_of(lines)).to_pylist()
-    assert [row["_index"] for row in table] == [0, 2, 3, 4, 5, 6]
-    assert (table[0]["count"], table[0]["event_id"], table[0]["_problems"]) == (5, "x1", [])
-    found = [sorted((one["column"] or "", one["value"]) for one in row["_problems"]) for row in table[1:]]
+    assert [row["__psc_index"] for row in table] == [0, 2, 3, 4, 5, 6]
+    assert (table[0]["count"], table[0]["event_id"], table[0]["__psc_problems"]) == ([5], ["x1"], [])
+    found = [
+        sorted((one["column"] or "", one["value"]) for one in row["__psc_problems"]) for row in table[1:]
+    ]
     assert found[0] == [("count", "5"), ("size", "huge")]
     assert found[1] == [("name", '["a","b"]')]
     assert [len(each) for each in found[2:]] == [1, 1, 1]
-    assert "not an object" in table[3]["_problems"][0]["reason"]
-    assert "not valid JSON" in table[4]["_problems"][0]["reason"]
-    assert "two fields" in table[5]["_problems"][0]["reason"]
+    assert "not an object" in table[3]["__psc_problems"][0]["reason"]
+    assert "not valid JSON" in table[4]["__psc_problems"][0]["reason"]
+    assert "two fields" in table[5]["__psc_problems"][0]["reason"]
     assert all(row["count"] is None for row in table[1:])
 
 
@@ -165,7 +165,7 @@ def test_lines_of_every_form_become_rows_with_expressions_in_json() -> None:
 def test_what_cannot_stand_is_kept_with_its_error(line: bytes, code: str) -> None:
     good, bad = prepared([b"count = 5", line], limits=Limits(string_size_bytes_max=8))
     assert good["code"] is None
-    assert (bad["code"], bad["_row"], bad["_file"]) == (code, 2, "/raw/a.ndjson")
+    assert (bad["code"], bad["__psc_row"], bad["__psc_file"]) == (code, 2, "/raw/a.ndjson")
     assert bad["error"] and bad["line"] == line.decode(errors="replace")
     assert bad["id"] is bad["expr"] is None
 
@@ -196,55 +196,10 @@ def test_rows_of_a_table_are_read_like_lines() -> None:
             ]
         ),
     )  # fmt: skip
-    table = table.append_column("_file", pa.array(["/raw/s.parquet"] * 5))
-    table = table.append_column("_row", pa.array([1, 2, 3, 4, 5], pa.int64()))
+    table = table.append_column("__psc_file", pa.array(["/raw/s.parquet"] * 5))
+    table = table.append_column("__psc_row", pa.array([1, 2, 3, 4, 5], pa.int64()))
     found = SubscriptionPreparer(SCHEMA).rows(table).to_pylist()
     assert [row["id"] for row in found] == ["a", "s.parquet:2", None, None, None]
     assert [row["code"] for row in found] == [None, None, *["bad_expression"] * 3]
     assert found[0]["valid_from"] == 1_000_000
     assert found[0]["metadata"] == '{"x":1}'
-
-
-def failing(file: str, cause: str) -> Exception:
-    """Return an error as Spark words it."""
-    return RuntimeError(
-        f"[FAILED_READ_FILE.NO_HINT] Encountered error while reading file file://{file}.  SQLSTATE: KD001\n"
-        f"\tat a.b.C(D.scala:1)\nCaused by: java.io.SomeException: {cause}\n\tat e.f"
-    )
-
-
-def test_files_of_another_header_are_tried_again_without_the_file_that_had_it() -> None:
-    headers = {"/a b.csv": "x", "/b.csv": "y", "/c.csv": "y", "/d.csv": "z"}
-    tried: list[list[str]] = []
-
-    def run(files: list[str]) -> str:
-        tried.append(files)
-        for file in files:
-            if headers[file] != headers[files[0]]:
-                raise failing(
-                    file.replace(" ", "%20"), f"CSV header does not conform to the schema of {files[0]}"
-                )
-        if "/a b.csv" in files:
-            raise failing("/a%20b.csv", "Unexpected end of input stream")
-        return "done"
-
-    found, bad = without_bad_files(list(headers), run)
-    assert found == "done" and tried[-1] == ["/b.csv", "/c.csv"]
-    assert [(each.file, each.cause) for each in bad] == [
-        ("/a b.csv", "Unexpected end of input stream"),
-        ("/d.csv", "CSV header does not conform to the schema of /b.csv"),
-    ]
-
-
-def test_other_errors_are_not_swallowed() -> None:
-    def run(files: list[str]) -> None:
-        raise KeyError("something else")
-
-    with pytest.raises(KeyError):
-        without_bad_files(["/a.csv"], run)
-
-    def about_another(files: list[str]) -> None:
-        raise failing("/elsewhere.csv", "gone")
-
-    with pytest.raises(RuntimeError, match="elsewhere"):
-        without_bad_files(["/a.csv"], about_another)

@@ -43,7 +43,8 @@ INSTANTS = [
     "2016-12-31T23:59:60Z", "2017-01-01T00:59:60+01:00", "2016-12-31T23:58:60Z", "2013-13-01T00:00:00Z",
     "2013-01-01T24:00:00Z", "2013-01-01T00:00:00", "2013-01-01T00:00:00.Z", "2013-01-01T00:00:00Z\n",
     "2013-04-31T00:00:00Z", "1900-02-29T00:00:00-00:00", "2013-01-01T00:00:00+24:00",
-    "2013-01-01T00:00:00.000001Z", "1969-12-31T23:59:59.5Z",
+    "2013-01-01T00:00:00.000001Z", "1969-12-31T23:59:59.5Z", "2026-01-01", "2026-02-30", "2026-01-01 10:00",
+    "2026-01-01 10:00:00+02", "2026-01-01 10:00:00.5 -0330", "2026-01-01 10:00:00 UTC",
 ]  # fmt: skip
 WORDS = ["small", "large", "Small", "a", "a/b", "b", "c", "x\0y", "\u00e9", "2.00 ", "3.0x", "1.0.0"]
 TEXTS = st.one_of(
@@ -147,7 +148,7 @@ def test_spark_judges_values_as_the_language_does(spark: SparkSession, rows: lis
     pairs = [(f"{kind}_{domain}", kind, domain) for kind, taken in TAKEN.items() for domain in sorted(taken)]
     schema = ", ".join(f"{kind} {kind}" for kind in VALUES)
     raw = spark.createDataFrame([tuple(row[kind] for kind in VALUES) for row in rows], schema)
-    raw = raw.withColumn("_index", F.monotonically_increasing_id())
+    raw = raw.withColumn("__psc_index", F.monotonically_increasing_id())
     typed = {name: declared(name, domain) for name, kind, domain in pairs if kind != "text"}
     parsed = {name: declared(name, domain) for name, kind, domain in pairs if kind == "text"}
     for attributes, parse in ((typed, False), (parsed, True)):
@@ -156,14 +157,14 @@ def test_spark_judges_values_as_the_language_does(spark: SparkSession, rows: lis
             for name, kind, _ in pairs
             if name in attributes
         ]
-        judged = raw.select("_index", *columns).transform(
+        judged = raw.select("__psc_index", *columns).transform(
             validate(Schema(tuple(attributes.values())), parse_text=parse)
         )
         shown = [
             F.unix_micros(name).alias(name) if kind == "timestamp" else F.col(name)
-            for name, kind in judged.drop("_index", PROBLEMS, REJECTED).dtypes
+            for name, kind in judged.drop("__psc_index", PROBLEMS, REJECTED).dtypes
         ]
-        found = judged.select("_index", PROBLEMS, *shown).orderBy("_index").collect()
+        found = judged.select("__psc_index", PROBLEMS, *shown).orderBy("__psc_index").collect()
         assert len(found) == len(rows)
         for row, got in zip(rows, found, strict=True):
             reasons = {one["column"]: one["reason"] for one in got[PROBLEMS]}
@@ -187,7 +188,7 @@ def test_every_other_type_is_refused_before_a_job_starts(spark: SparkSession) ->
     from pubsub_cluster.pipeline.prepare.tables import validate
 
     extra: dict[str, set[DomainKind]] = {
-        "decimal(9,2)": {DomainKind.FLOAT}, "binary": set(), "array<long>": set(), "map<string,long>": set(),
+        "decimal(9,2)": TAKEN["double"], "binary": set(), "array<long>": set(), "map<string,long>": set(),
         "timestamp_ntz": TAKEN["timestamp"],
     }  # fmt: skip
     for kind, taken in {**TAKEN, **extra}.items():

@@ -233,4 +233,4 @@ def test_the_command_writes_what_the_tuner_takes_and_tells_the_rest(
     assert "text.parquet: 0 rows: the file cannot be read as Parquet" in done.stderr
     monkeypatch.setenv("COLUMNS", "200")
     text = page(told["attributes"])
-    assert "'S5' 6.59 %" in text and "exact" in text and "0.25 22.2 %" in text
+    assert "'S5' 6.57 %" in text and "exact" in text and "0.25 22.2 %" in text

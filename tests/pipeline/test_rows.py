@@ -1,0 +1,118 @@
+"""What a row means, without a JVM: Arrow values, pruning, partitions and the workers' own readers."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+
+pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
+
+from pubsub_cluster import Attribute, Engine, Schema
+from pubsub_cluster.pipeline.io.bad_files import BadFile
+from pubsub_cluster.pipeline.io.listing import Listing, listing_of, skipping_bad_files
+from pubsub_cluster.pipeline.io.partitions import partition_of, partition_types
+from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.match import needs_of
+from pubsub_cluster.pipeline.matching.documents import with_members
+from pubsub_cluster.pipeline.matching.engine import PartsEngine
+from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
+from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
+from pubsub_cluster.pipeline.matching.plan import assign_files
+from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
+from pubsub_cluster.protocol.batch.arrow_values import json_values
+from tests.pipeline.folders import write_folder
+from tests.pipeline.random_tables import RandomTable
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_nested_rows_become_their_documents(seed: int) -> None:
+    for _, table, events in RandomTable(seed).files:
+        assert json_values(table.to_batches()[0].to_struct_array().slice(3)) == events[3:]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_engine_and_direct_route_equal_the_naive_matcher(seed: int, tmp_path: Path) -> None:
+    lake = RandomTable(seed)
+    engine = Engine()
+    for one in lake.subscriptions:
+        engine.subscribe(one["expr"], id=one["id"])
+    found = [handles for file in lake.files for handles in engine.publish(file.whole_table())]
+    assert (
+        sorted((at, f"s{handle - 1}") for at, handles in enumerate(found) for handle in handles)
+        == lake.expected()
+        != []
+    )
+
+    generation = write_folder(tmp_path / "layout", lake.subscriptions)
+    needs, parts, pairs = needs_of(generation, "event_id"), PartsEngine(generation, (0,)), []
+    listing = listing_of(lake.write(tmp_path / "events", "parquet"), "parquet", str(tmp_path))
+    footers = read_footers(listing, needs)
+    assert isinstance(footers, Footers) and not needs.without_column(footers.columns)
+    read = footers.reader(listing, needs, assign_files(footers.sizes, 1, 3))
+    for events in read([pa.record_batch({"task": [0, 1, 2]})], Rejects()):
+        matched = parts.match(events.payload, 0)
+        pairs += zip(
+            events.ids.take(matched.event).to_pylist(), parts.texts(matched, "id").to_pylist(), strict=True
+        )
+    assert sorted(pairs) == lake.expected()
+
+
+def test_invalid_utf8_refuses_only_its_event() -> None:
+    texts = pa.array([b"\xff", b"ok"]).view(pa.string())
+    for column in (texts, pa.StructArray.from_arrays([texts], ["b"])):
+        header, buffers, _ = payload_from_columns({"a": column})
+        assert list(decode_payload(header, buffers).refused) == [0]
+
+
+def test_pruning_keeps_what_can_change_an_answer() -> None:
+    columns = [
+        TableColumn(name, "", (name,), name == "ratio") for name in ("id", "use", "a.b", "seats", "ratio")
+    ]
+    columns += [
+        TableColumn("user", "", ("user.name",), False),
+        TableColumn("labels", "", ("labels.",), False),
+    ]
+    schema = Schema((Attribute("seats", "integer"),))
+    needs = Needs(["user.name", "user.age", "a", "labels.x.y", "other"], schema, event_id="id")
+    assert [one.name for one in columns if not needs.keeps(one)] == ["id", "use"]
+    assert needs.without_column(columns) == ["other", "user.age"]
+    closed = Needs([], Schema(schema.attributes, closed=True), event_id="id", drop=["ratio"])
+    assert [one.name for one in columns if not closed.keeps(one)] == ["id", "ratio"]
+
+
+@pytest.mark.parametrize(
+    ("texts", "kind"),
+    [
+        ("01 12", "long"), ("01234 10115", "string"), ("1 2.5", "double"), ("true false", "boolean"),
+        ("2026-01-02", "date"), ("2026-02-30", "string"), ("1e5 nan", "string"), ("9" * 20, "string"),
+        ("2026-01-02%2003%3A00%3A00", "timestamp"),
+    ],
+)  # fmt: skip
+def test_partition_types(texts: str, kind: str) -> None:
+    partitions = [partition_of(f"/env=prod/t/p={text}", "/env=prod/t") for text in texts.split()]
+    assert partition_types(partitions, Schema()) == {"p": kind}
+    assert partition_types(partitions, Schema((Attribute("p", "string"),))) == {"p": "string"}
+
+
+def test_partition_members_do_not_repair_a_line() -> None:
+    lines = [b"{ }\r", b'{"a":{}}', b'{"a":1,}', b'{"a":1']
+    assert with_members(lines, {"p": 1}) == [b'{"p":1}', b'{"a":{},"p":1}', b'{"a":1,,"p":1}', b'{"a":1']
+
+
+def test_only_damage_leaves_a_file_out() -> None:
+    def run(listing: Listing) -> Listing:
+        if "/a b.gz" in listing.files:
+            raise RuntimeError(
+                "[FAILED_READ_FILE.NO_HINT] Encountered error while reading file file:///a%20b.gz.  "
+                f"SQLSTATE: KD001\n\tat a.b.C(D.scala:1)\nCaused by: {cause}\n\tat e.f"
+            )
+        return listing
+
+    listing = listing_of(["/a b.gz", "/c.gz"], "ndjson", "/")
+    cause = "java.io.IOException: not a gzip file"
+    assert skipping_bad_files(listing, run).bad == (BadFile("/a b.gz", "not a gzip file"),)
+    cause = "java.net.SocketTimeoutException: Read timed out"
+    with pytest.raises(RuntimeError, match="timed out"):
+        skipping_bad_files(listing, run)
