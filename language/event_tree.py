@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from typing import Any, TypeAlias
 
+from pubsub_cluster.language.deadline import check_deadline
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.expression import Path, full_name, relative
 from pubsub_cluster.language.raw_batch import Value
@@ -55,6 +56,7 @@ def tree_of_document(value: Any, canonical: Callable[[str, Any], Value], name: s
 
 def members_at(root: Node, path: Path, scope: str | None) -> list[Node]:
     """Return the nodes at a path. A name looks into every element of an array; a position picks one."""
+    check_deadline(str(path[0]))
     members = [root]
     for step in relative(path, scope):
         if isinstance(step, int):
@@ -90,6 +92,7 @@ def element_values(
 
 
 def _values_of(name: str, element: Node) -> DocumentValues:
+    check_deadline(name)
     found: dict[str, list[Value]] = {}
     pending = [(name, element)]
     for name, node in pending:

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+from pubsub_cluster.language.deadline import check_deadline
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
     Arithmetic,
@@ -41,6 +42,7 @@ _ON_FLOATS: dict[str, Callable[[Any, Any], float]] = {
     "/": operator.truediv,
     "%": math.fmod,
 }
+_PAIR_S = 3e-7
 _DECIMAL = re.compile(r"[+-]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?")
 _INTEGER = re.compile(r"([+-]?)0*([0-9]{1,19})")
 
@@ -56,6 +58,7 @@ def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None
                 return True
         return False
     left, right = _values(node.left, root, scope), _values(node.right, root, scope)
+    check_deadline("a comparison of two arrays", _PAIR_S * len(left) * len(right))
     return any(values_compare(node.operator, one, other) for one in left for other in right)
 
 

@@ -17,7 +17,7 @@ import msgspec
 
 from pubsub_cluster.language.errors import EventError, LimitError, PubSubError
 from pubsub_cluster.language.events import EventReader
-from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.naive import Values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -163,7 +163,9 @@ class EventForm:
         return event if self._normaliser is None else with_sigma_names(event)
 
     def flat(self, line: bytes) -> Event | None:
-        """Return the event of a line, flat and renamed; None for a blank line.
+        """Return the event of a line, renamed; None for a blank line.
+
+        It is flat for Sigma rules. Other rules may need its nulls, objects and arrays, which are kept.
 
         Raises
         ------
@@ -171,7 +173,9 @@ class EventForm:
             The line is no event.
         """
         event = parse_line(line)
-        return None if event is None else self.flattened(self.unwrapped(event))
+        if event is None or self.takes_tables:
+            return event
+        return self.flattened(self.unwrapped(event)) if self.is_sigma else self._mapped(self._opened(event))
 
     def flattened(self, event: Event) -> Event:
         """Return an event flat and renamed.
@@ -183,6 +187,24 @@ class EventForm:
         """
         if any(map(_is_deep, event.values())):
             event = self._without_objects(event)
+        return self._mapped(event)
+
+    def _opened(self, event: Event) -> Event:
+        """Return an event in which only the containers that hold a renamed attribute are flattened."""
+        roots = {root for old in self.renamed for root in roots_of(old)}
+        roots.update(root for new in self.renamed.values() for root in roots_of(new))
+        opened: Event = {}
+        members = list(event.items())
+        for name, value in members:
+            if name in roots and value and isinstance(value, dict):
+                members += [(f"{name}.{key}", inner) for key, inner in value.items()]
+            elif name in roots and value and _is_deep(value):
+                members += self._without_objects({name: value}).items()
+            else:
+                opened[name] = [opened[name], value] if name in opened else value
+        return opened
+
+    def _mapped(self, event: Event) -> Event:
         for old, new in self.renamed.items():
             self._rename(event, old, new, old)
         for old, new in self._prefixes.items():
@@ -216,7 +238,7 @@ class EventForm:
         return self._reader.flatten(self.seen(dict(event)))
 
     def _rename(self, event: Event, old: str, new: str, mapping: str) -> None:
-        if event.get(old) is not None:
+        if event.get(old) is not None or (old in event and not self.is_sigma):
             self.unused.discard(mapping)
             if event.get(new) is None:
                 event[new] = event.pop(old)
@@ -264,6 +286,10 @@ class Detector:
     ) -> None:
         self.tally = LineCounts()
         self.takes_tables = form.takes_tables
+        # A schema validates whole events, and a projection has no structure.
+        self._takes_whole = form.schema is not EMPTY_SCHEMA or (
+            not form.is_sigma and any(map(has_computed, expressions))
+        )
         self._projection = Projection(expressions, form.values, form.sources())
         special = form.special_names(self._projection.fields)
         self._roots = self._projection.roots.union(special, *map(roots_of, special))
@@ -280,8 +306,7 @@ class Detector:
 
     def matches_of(self, block: Block) -> Iterator[LineMatch]:
         """Return the lines of a block that some rule holds on, in order; every line is looked at."""
-        # A schema validates whole events, so their projections are not enough.
-        if block.table is not None or self._form.schema is not EMPTY_SCHEMA:
+        if block.table is not None or self._takes_whole:
             return self._whole_matches(block)
         return self._projected_matches(block)
 

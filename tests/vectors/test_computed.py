@@ -4,8 +4,10 @@ import json
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from pubsub_cluster import Cluster, Engine
+from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.events import flatten_event
@@ -66,6 +68,27 @@ def test_cluster_and_retained_events(expected):
             matches = client.publish(EVENTS, ids=True)
             assert [matches.ids_of(at) for at in range(len(EVENTS))] == expected
             client.tune_now()
+
+
+@pytest.mark.parametrize("options", [[], ["--map", "body.*=*"]], ids=["plain", "renamed"])
+def test_match_command(expected, options, tmp_path):
+    rules = [{"id": vector["id"], "expr": vector["expr"]} for vector in VECTORS]
+    events = [{"body": event} for event in EVENTS] if options else EVENTS
+    for name, lines in (("rules.ndjson", rules), ("events.ndjson", events)):
+        (tmp_path / name).write_text("\n".join(map(json.dumps, lines)))
+    result = CliRunner().invoke(
+        cli,
+        [
+            "match",
+            "--json",
+            *options,
+            "--rules",
+            str(tmp_path / "rules.ndjson"),
+            str(tmp_path / "events.ndjson"),
+        ],
+    )
+    found = {(each["line"], each["rule_id"]) for each in map(json.loads, result.stdout.splitlines())}
+    assert found == {(line, name) for line, ids in enumerate(expected, 1) for name in ids}
 
 
 def test_declared_domains_apply_inside_elements():

@@ -11,6 +11,7 @@ import numpy as np
 
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.checks.storage import check_of
+from pubsub_cluster.language.deadline import check_deadline
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import Test, compile_expression
@@ -29,7 +30,10 @@ from pubsub_cluster.workers.strings.words import NO_CLASSES, character_classes
 
 STEPS_MAX = 200_000_000
 """Of one check on one event: some tenths of a second."""
+SLICE_STEPS = 2_000_000
+"""Between two looks at the batch's deadline."""
 
+_STEP_NAME = "ANY, ALL, IS, WITHIN or arithmetic"
 _SCRATCH_BYTES = 1 << 18
 _TESTS_CACHED = 4_096
 _NOT_ASSEMBLED = -128
@@ -71,9 +75,10 @@ class Checker:
         candidates = kernels.Candidates(offsets.copy(), program, check >> SHAPE_BITS, verdict)
         outline, done = self._reader.read(batch), 0
         while done < len(rows):
-            done = self._run(candidates, done, outline)
+            check_deadline(_STEP_NAME)
+            done = self._run(candidates, done, SLICE_STEPS, outline)
             if verdict[done - 1] == kernels.TOO_EXPENSIVE:
-                raise self._too_expensive(int(rows[done - 1]))
+                self._run_long(candidates, done - 1, int(rows[done - 1]), outline)
         if verdict.min() == op.UNDECIDED:
             self._decide_rest(batch, candidates, rows)
         return np.flatnonzero(verdict == op.HOLDS)
@@ -82,7 +87,7 @@ class Checker:
         """Compile or load the kernel."""
         self._reset(batch.names.schema, batch.names.limits)
         none = kernels.Candidates._make(np.zeros(0, dtype) for dtype in ("i8", "i4", "i8", "i1"))
-        self._run(none, 0, self._reader.read(batch))
+        self._run(none, 0, 0, self._reader.read(batch))
 
     def _reset(self, schema: Schema, limits: Limits) -> None:
         self._reader = OutlineReader(schema, limits)
@@ -109,21 +114,30 @@ class Checker:
         program = self._program.take(shapes)
         if program.min() == _NOT_ASSEMBLED:
             for shape in np.unique(shapes[program == _NOT_ASSEMBLED]).tolist():
+                check_deadline(_STEP_NAME)
                 self._program[shape] = self._assembler.add(self.catalogue.predicate(self.rows.shapes[shape]))
             program = self._program.take(shapes)
         if self._assembler.uses_words and self._scratch.word_classes is NO_CLASSES:
             self._scratch = self._scratch._replace(word_classes=character_classes())
         return program
 
-    def _run(self, candidates: kernels.Candidates, first: int, outline: op.Outline) -> int:
+    def _run(self, candidates: kernels.Candidates, first: int, steps: int, outline: op.Outline) -> int:
         code = self._assembler.code
-        return int(_run_checks(candidates, first, STEPS_MAX, code, outline, self._constants, self._scratch))
+        return int(_run_checks(candidates, first, steps, code, outline, self._constants, self._scratch))
+
+    def _run_long(self, candidates: kernels.Candidates, at: int, row: int, outline: op.Outline) -> None:
+        """Run one check that does not fit a slice."""
+        check_deadline(_STEP_NAME, worst_s=1.0)
+        self._run(candidates._replace(offsets=candidates.offsets.clip(at, at + 1)), at, STEPS_MAX, outline)
+        if candidates.verdict[at] == kernels.TOO_EXPENSIVE:
+            raise self._too_expensive(row)
 
     def _decide_rest(self, batch: EventBatch, candidates: kernels.Candidates, rows: I4 | I8) -> None:
         undecided = np.flatnonzero(candidates.verdict == op.UNDECIDED)
         events = candidates.offsets.searchsorted(undecided, "right") - 1
         values_of, refused = lru_cache(1)(batch.values_of), batch.refused
         for at, event, row in zip(undecided.tolist(), events.tolist(), rows[undecided].tolist(), strict=True):
+            check_deadline(_STEP_NAME)
             if event not in refused and self._test_of(row)(values_of(event)):
                 candidates.verdict[at] = op.HOLDS
         self.undecided_count += len(undecided)

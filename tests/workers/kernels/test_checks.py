@@ -132,7 +132,8 @@ def test_ordinary_checks_stay_in_the_kernel():
 
 def test_the_step_limit_is_per_check_and_names_the_subscription(monkeypatch):
     monkeypatch.setattr(checker, "STEPS_MAX", 100)
+    monkeypatch.setattr(checker, "SLICE_STEPS", 20)
     matchers = Matchers(["ALL a (@ > 0)"])
-    assert matchers.compare([{"a": [1, at % 2]} for at in range(100)]) == 50
+    assert matchers.compare([{"a": [1] * (at % 9) + [at % 2]} for at in range(100)]) == 50
     with pytest.raises(LimitError, match="ALL a"):
         matchers.compare([{"a": [1] * 100}])
