@@ -20,8 +20,8 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
+from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inputs import print_note, schema_in, schema_option, subscription_options
-from pubsub_cluster.cli.output.findings import FindingLog
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import sigma_options

@@ -128,12 +128,13 @@ def _is_expression(text: str) -> bool:
     from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.errors import PubSubError
     from pubsub_cluster.language.syntax.json_form import expression_from_any
+    from pubsub_cluster.language.syntax.text_lexer import BARE_NAME
 
     try:
         expression_from_any(parse_expression(text))
     except PubSubError:
         return text.lstrip().startswith("{") or " " in text.strip()
-    return True
+    return BARE_NAME.fullmatch(text) is None or text.upper() in ("TRUE", "FALSE")  # a lone name is an id
 
 
 @contextlib.contextmanager

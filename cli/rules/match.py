@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, json_option, note
+from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inputs import (
     attribute_names,
     event_options,
@@ -19,7 +20,6 @@ from pubsub_cluster.cli.inputs import (
     schema_in,
     schema_option,
 )
-from pubsub_cluster.cli.output.findings import FindingLog
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import (
     check_assumed,

@@ -77,6 +77,8 @@ def test_all_commands_are_there() -> None:
         "precompile",
         "doctor",
         "resize",
+        "check",
+        "manual",
         "backup",
         "restore",
         "verify",
