@@ -16,10 +16,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.pipeline.matching.engine import Selection
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
+from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.shm.files.layout_folder import open_folder
 
 TIMEOUT_S = 120

@@ -11,20 +11,18 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import types as T
 from pyspark.sql.pandas.types import to_arrow_type
 
 from pubsub_cluster.pipeline.io.frames import union_of
-from pubsub_cluster.pipeline.io.listing import Listing, list_input, listing_of, skipping_bad_files
+from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.engine import Selection
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan
@@ -34,11 +32,10 @@ from pubsub_cluster.pipeline.matching.task import (
 )
 from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.results import matches
+from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import (
-    MANIFEST_FILE,
     LayoutGeneration,
-    open_folder,
     part_attributes,
     part_tests_any_attribute,
 )
@@ -71,8 +68,8 @@ def match_events(
     ----------
     events : DataFrame
         One column per attribute (null for a missing value) and an event id column.
-    layout : path or LayoutGeneration
-        Output folder of ``pipeline build``, at this path on every host.
+    layout : path, URI or LayoutGeneration
+        Output folder of ``pipeline build``.
     event_id : str
         Name of the event id column, which must be an integer or a string.
     json : str, optional
@@ -83,7 +80,7 @@ def match_events(
     ids, owners : bool
         Add columns ``id`` and ``owner``.
     room_bytes : int, optional
-        Memory budget per host for mapped layouts; half of this machine's memory by default.
+        Memory budget per host for mapped layouts; by default half of what an executor has beside its heap.
 
     Returns
     -------
@@ -97,7 +94,7 @@ def match_events(
     StoreError
         The layout cannot be used.
     """
-    generation = _opened(layout)
+    generation = open_layout(layout, events.sparkSession)
     found = frame_input(events, needs_of(generation, event_id), json)
     return match_input(_logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes)
 
@@ -156,35 +153,11 @@ def match_files(
     StoreError
         The layout cannot be used.
     """
-    generation = _opened(layout)
+    generation = open_layout(layout, session)
     needs = needs_of(generation, event_id, drop)
     read = partial(listed_input, session, needs=needs, route=route, tasks=tasks, options=options, csv=csv)
     found = skipping_bad_files(list_input(session, paths, format), read)
     return match_input(_logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes)
-
-
-def match_found(
-    session: SparkSession,
-    files: Iterable[str] | Listing,
-    schema: pa.Schema,
-    layout: str | Path | LayoutGeneration,
-    *,
-    event_id: str | None = ID_COLUMN,
-    tasks: int | None = None,
-    **options: Any,
-) -> DataFrame:
-    """Match the files of a micro-batch. What cannot be used is rejected, so that the stream goes on.
-
-    `files` are paths of Parquet files, or a `listing_of`. Only the type of ids is taken from `schema`; they
-    are strings if it lacks them. The `options` are those of `match_input`.
-    """
-    generation = _opened(layout)
-    is_long = event_id is None or (
-        event_id in schema.names and pa.types.is_integer(schema.field(event_id).type)
-    )
-    needs = needs_of(generation, event_id, id_kind="long" if is_long else "string")
-    listing = files if isinstance(files, Listing) else listing_of(files, "parquet", "/")
-    return match_input(listed_input(session, listing, needs, tasks=tasks), generation, **options)
 
 
 def needs_of(
@@ -203,28 +176,28 @@ def match_input(
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
+    tally: bool = False,
 ) -> DataFrame:
-    """Match an input that was made for the `needs_of` a generation; options as for `match_events`."""
+    """Match an input that was made for the `needs_of` a generation; see `match_events` and `MatchOptions`."""
     events.check_columns()
-    answer = MatchOptions(_now_us(at_us), ids, owners)
+    answer = MatchOptions(_now_us(at_us), ids, owners, tally)
     work = partial(match_batches, id_type=to_arrow_type(events.id_type), answer=answer)
-    result_type = _result_type(events.id_type, answer)
+    result_type = _result_type(events.id_type, answer, generation)
+    spark = events.feeds[0].frame.sparkSession
+    selections = select_parts(spark, generation, choose_plan(generation, room_bytes, spark).bundles)
     # One task per partition and bundle. Every bundle refuses the same events, so only the first reports them.
     results = [
         frame.mapInArrow(partial(work, read=read, selection=selection, reports=bundle == 0), result_type)
-        for bundle, selection in enumerate(_selections(generation, choose_plan(generation, room_bytes)))
+        for bundle, selection in enumerate(selections)
         for frame, read in events.feeds
     ]
-    return with_inputs(union_of(results), [*events.places, generation.folder])
+    return with_inputs(union_of(results), [*events.places, generation.location])
 
 
 def explain(layout: str | Path | LayoutGeneration, room_bytes: int | None = None) -> Plan:
     """Return the plan that a job would follow; its `Plan.explain` says why."""
-    return choose_plan(_opened(layout), room_bytes)
-
-
-def _opened(layout: str | Path | LayoutGeneration) -> LayoutGeneration:
-    return layout if isinstance(layout, LayoutGeneration) else open_folder(Path(layout).absolute())
+    spark = SparkSession.getActiveSession()
+    return choose_plan(open_layout(layout, spark), room_bytes, spark)
 
 
 def _now_us(at_us: int | None) -> int:
@@ -243,14 +216,10 @@ def _attributes(generation: LayoutGeneration) -> frozenset[str]:
     return frozenset(name for path in generation.paths for name in part_attributes(path))
 
 
-def _selections(generation: LayoutGeneration, plan: Plan) -> tuple[Selection, ...]:
-    root = str(generation.folder.parent)
-    made_ns = (generation.folder / MANIFEST_FILE).stat().st_mtime_ns
-    return tuple(Selection(root, generation.generation, made_ns, bundle) for bundle in plan.bundles)
-
-
-def _result_type(id_type: T.DataType, answer: MatchOptions) -> T.StructType:
-    fields = [T.StructField(ID_COLUMN, id_type), T.StructField("handle", T.LongType())]
+def _result_type(id_type: T.DataType, answer: MatchOptions, generation: LayoutGeneration) -> T.StructType:
+    # Handles change from one build to the next. Spark stores a column's metadata in the Parquet footer.
+    origin = {"generation": generation.generation}
+    fields = [T.StructField(ID_COLUMN, id_type), T.StructField("handle", T.LongType(), metadata=origin)]
     if answer.ids:
         fields.append(T.StructField("id", T.StringType()))
     if answer.owners:

@@ -24,25 +24,30 @@ class OutputKind(NamedTuple):
         The top-level entries that the job may replace or delete. It leaves the others alone.
     files : str
         The files that a result has in those entries.
-    allows_uri : bool
-        Spark does all the writing, so the output may be on any of its file systems.
+    has_tables : bool
+        Spark writes into the folder, so a path without a scheme is on its default file system.
+    has_files : bool
+        The driver writes single files, which Spark Connect cannot do to a URI.
     """
 
     replaces: str
     files: str
-    allows_uri: bool = False
+    has_tables: bool = True
+    has_files: bool = True
 
 
-MATCHES = OutputKind(r"(?s).+", _MATCHES, allows_uri=True)
-STREAM = OutputKind("", "", allows_uri=True)  # the folder of each micro-batch is checked as MATCHES
+MATCHES = OutputKind(r"(?s).+", _MATCHES, has_files=False)
+STREAM = OutputKind("", "", has_files=False)  # the folder of each micro-batch is checked as MATCHES
 CHECKPOINT = OutputKind("", "")
-EVENTS = OutputKind("events|rejects", rf"\w+/{_TABLE}", allows_uri=True)
+EVENTS = OutputKind("events|rejects", rf"\w+/{_TABLE}", has_files=False)
 SUBSCRIPTIONS = EVENTS._replace(replaces="subscriptions|rejects")
 ALERTS = OutputKind(r"subscriptions|rejects|alerts\.ndjson", rf"\w+/{_TABLE}|alerts\.ndjson")
-STATISTICS = OutputKind(r"statistics\.packed(\.part)?", "[^/]+")
+STATISTICS = OutputKind(r"statistics\.packed(\.part)?", "[^/]+", has_tables=False)
 GROUPS = OutputKind(r"members|groups\.json(\.part)?", rf"members/{_TABLE}|groups\.json(\.part)?")
 LAYOUT = OutputKind(
-    r"generation-.*|current\.json(\.part)?", rf"generation-\d+/{_GENERATION}|current\.json(\.part)?"
+    r"generation-.*|current\.json(\.part)?",
+    rf"generation-\d+/{_GENERATION}|current\.json(\.part)?",
+    has_tables=False,
 )
 
 COMPANIONS = {

@@ -6,6 +6,7 @@ that were actually found. Local paths are compared by inode, URIs by their text.
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import posixpath
 import re
@@ -16,15 +17,15 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakKeyDictionary
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.paths import has_scheme, local_path
+from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.output_kinds import (
-    CHECKPOINT,
     COMPANIONS,
     REJECT_COLUMNS,
     SIGNATURES,
-    STREAM,
     OutputKind,
 )
+from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table, names_in
+from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -66,27 +67,23 @@ def check_output(
     ------
     CallerError
     """
-    if has_scheme(output) and not kind.allows_uri:
-        raise CallerError(
-            "this output cannot be a URI", seen=str(output), remedy="Give a local or mounted folder."
-        )
-    _check_apart(output, [place for place in inputs if place is not None])
-    if not kind.replaces:
+    sources = [place for place in inputs if place is not None]
+    _check_apart(output, sources)
+    if spark is None and local_path(output) is None:
         return
-    if local_path(output) is not None:
-        for folder in _readings(output):
-            _check_local(Path(folder), kind)
-    elif spark is not None:
-        files = _remote_files(spark, str(output))
-        _check_names(output, kind, files, {name.partition("/")[0] for name in files})
+    folder = (locate_table if kind.has_tables else locate)(output, spark)
+    if isinstance(folder, Path):
+        for reading in _readings(output):
+            _check_contents(Path(reading), kind)
+        return
+    if isinstance(folder, ConnectPath) and kind.has_files:
+        raise folder.read_only()
+    _check_apart(str(folder), sources)
+    _check_contents(folder, kind)
 
 
-def check_stream_outputs(
-    output: Place, checkpoint: Place, inputs: list[Place], spark: SparkSession | None = None
-) -> None:
-    """Check both folders of a stream as `check_output` does, and that they belong together."""
-    check_output(output, STREAM, inputs)
-    check_output(checkpoint, CHECKPOINT, inputs)
+def check_outside(output: Place, inputs: Iterable[Place]) -> None:
+    """Refuse a stream's output inside an input, where it would be read as events."""
     for source in inputs:
         # Spark does not look into hidden folders.
         if _first_within(source, [output]) is not None and not Path(output).name.startswith(("_", ".")):
@@ -95,22 +92,6 @@ def check_stream_outputs(
                 seen=str(output),
                 remedy=f"Nothing was written. Give an output outside {source}.",
             )
-    if (folder := local_path(output)) is not None:
-        names = [path.name for path in folder.glob("batch_id=*")]
-    else:
-        names = [] if spark is None else _remote_files(spark, str(output))
-    # Spark logs the offsets of a micro-batch before anything of it is written.
-    begun = _highest(r"(\d+)$", (path.name for path in Path(checkpoint).glob("offsets/*")))
-    if (written := _highest(r"batch_id=(\d+)", names)) > begun:
-        raise CallerError(
-            "the output has micro-batches of another checkpoint",
-            seen=f"{output}/batch_id={written}",
-            remedy="Nothing was written. Give the checkpoint that wrote them, or a new output.",
-        )
-
-
-def _highest(pattern: str, names: Iterable[str]) -> int:
-    return max((int(found[1]) for name in names if (found := re.match(pattern, name))), default=-1)
 
 
 def _check_apart(output: Place, inputs: Iterable[Place]) -> None:
@@ -155,20 +136,31 @@ def _identity(path: PurePosixPath) -> object:
     return (status.st_dev, status.st_ino) if status.st_ino else path
 
 
-def _check_local(folder: Path, kind: OutputKind) -> None:
-    if not folder.is_dir():
-        # Spark would replace a file; the other writers fail on it by themselves.
-        if kind.allows_uri and folder.exists():
-            raise _not_a_result(folder)
-        return
-    entries = set(os.listdir(folder))
+def _check_contents(folder: Location, kind: OutputKind) -> None:
+    if isinstance(folder, Path):
+        # Spark would replace a file; the other local writers fail on it by themselves.
+        is_taken = kind.has_tables and folder.exists() and not folder.is_dir()
+    else:
+        is_taken = folder.is_file()
+    if is_taken:
+        raise _not_a_result(folder)
+    entries = set(names_in(folder) if kind.replaces else ())
     for entry in sorted(entry for entry in entries if re.fullmatch(kind.replaces, entry)):
-        files = (str(path.relative_to(folder)) for path in _regular_files(folder / entry))
-        _check_names(folder, kind, files, entries)
+        path = folder / entry
+        files = _regular_files(path) if isinstance(path, Path) else path.files()
+        _check_names(folder, kind, (entry + str(file)[len(str(path)) :] for file in files), entries)
         if entry in SIGNATURES:
-            with (folder / entry).open("rb") as file:
-                if not re.search(SIGNATURES[entry], file.read(_SIGNATURE_BYTES)):
-                    raise _not_a_result(folder / entry)
+            head = _head(path)
+            is_interrupted = not head and f"{entry}.part" in entries
+            if not is_interrupted and not re.search(SIGNATURES[entry], head):
+                raise _not_a_result(path)
+
+
+def _head(path: Location) -> bytes:
+    if not isinstance(path, Path):
+        return path.read_bytes(_SIGNATURE_BYTES)
+    with path.open("rb") as file:
+        return file.read(_SIGNATURE_BYTES)
 
 
 def _regular_files(path: Path) -> Iterator[Path]:
@@ -184,21 +176,7 @@ def _regular_files(path: Path) -> Iterator[Path]:
         raise _not_a_result(path)
 
 
-def _remote_files(spark: SparkSession, uri: str) -> list[str]:
-    """Return the files that Spark sees below a URI, relative to it."""
-    from pyspark.errors import AnalysisException
-
-    literal = re.sub(r"[\\*?\[\]{}]", r"\\\g<0>", uri)
-    try:
-        files = spark.read.option("recursiveFileLookup", "true").text(literal).inputFiles()
-    except AnalysisException as error:
-        if error.getCondition() != "PATH_NOT_FOUND":
-            raise
-        return []
-    return [posixpath.relpath(unquote(urlsplit(file).path), urlsplit(uri).path or "/") for file in files]
-
-
-def _check_names(output: Place, kind: OutputKind, files: Iterable[str], entries: set[str]) -> None:
+def _check_names(output: Location, kind: OutputKind, files: Iterable[str], entries: set[str]) -> None:
     unproven = {entry for entry, companions in COMPANIONS.items() if not companions & entries}
     if REJECT_COLUMNS.keys() <= entries:
         found = _reject_columns(output)
@@ -210,19 +188,23 @@ def _check_names(output: Place, kind: OutputKind, files: Iterable[str], entries:
             raise _not_a_result(f"{output}/{name}")
 
 
-def _reject_columns(output: Place) -> list[str]:
-    """Return the columns of a local output's ``rejects`` table; none if it cannot be read."""
+def _reject_columns(output: Location) -> list[str]:
+    """Return the columns of an output's ``rejects`` table; none if it cannot be read."""
     import pyarrow.parquet as pq
 
-    folder = local_path(output)
-    part = None if folder is None else min(folder.glob("rejects/part-*.parquet"), default=None)
+    parts = fnmatch.filter(names_in(output / "rejects"), "part-*.parquet")
+    if not parts:
+        return []
+    part = output / "rejects" / parts[0]
+    if not isinstance(part, Path):
+        return part.spark.read.parquet(escape_glob(part)).columns
     try:
-        return [] if part is None else list(pq.read_schema(part).names)
+        return list(pq.read_schema(part).names)
     except (OSError, ValueError):
         return []
 
 
-def _not_a_result(path: Place) -> CallerError:
+def _not_a_result(path: str | Location) -> CallerError:
     return CallerError(
         "the output has a file that is not part of an earlier result",
         seen=str(path),

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -9,9 +12,12 @@ from pyspark.sql import Column, DataFrame, Observation
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
+from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.storage.files import Location, locate_table, move, names_in, remove
+from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
 
 REJECTS_REPORTED_MAX = 1_000
 REJECT_TYPE = T.StructType(
@@ -44,8 +50,9 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     ----------
     result : DataFrame
         Output of `match_events` or `match_files`.
-    output : path
-        Matches go to ``outcome=match`` below it, rejects to ``outcome=reject``.
+    output : path or URI
+        Matches go to ``outcome=match`` below it, rejects to ``outcome=reject``. A job that fails leaves
+        the earlier result as it was.
 
     Returns
     -------
@@ -57,32 +64,73 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     CallerError
         The output overlaps an input, or holds anything but an earlier result.
     """
-    output = absolute(output)
-    check_output(output, output_kinds.MATCHES, inputs_of(result), result.sparkSession)
+    spark = result.sparkSession
+    check_output(output, output_kinds.MATCHES, inputs_of(result), spark)
     seen = Observation()
-    counted = result.observe(
-        seen,
-        F.count_if(_is_match()).alias("matches"),
-        F.count_if(~_is_match()).alias("rejects"),
-    )
-    outcome = F.when(_is_match(), "match").otherwise("reject")
-    writer = counted.withColumn("outcome", outcome).write.partitionBy("outcome").mode("overwrite")
-    # Override the session's mode so that stale partitions are removed too.
-    writer.option("partitionOverwriteMode", "static").parquet(output)
-    reported: list[dict[str, Any]] = []
-    if seen.get["rejects"]:
-        written = result.sparkSession.read.schema(result.schema).parquet(f"{output}/outcome=reject")
-        merged = rejects(written).groupBy("file", "reason")
-        first = F.min(F.struct("first", "seen")).alias("one")  # `first` is null for a whole file
-        rows = merged.agg(F.sum("rows").alias("rows"), first).select("file", "rows", "one.*", "reason")
-        reported = [
-            row.asDict() for row in rows.orderBy("file", "reason").limit(REJECTS_REPORTED_MAX).collect()
-        ]
-    return {
-        "matches": seen.get["matches"],
-        "rejected_rows": sum(row["rows"] for row in reported),
-        "rejects": reported,
-    }
+    with _replacing(absolute(output), locate_table(output, spark)) as target:
+        writer = with_outcome(result.observe(seen, *_totals())).write.partitionBy("outcome").mode("overwrite")
+        # Override the session's mode so that stale partitions are removed too.
+        writer.option("partitionOverwriteMode", "static").parquet(target)
+        if not seen.get["matches"]:  # readers need a file to take the columns from
+            columns = [F.lit(None).cast(field.dataType).alias(field.name) for field in result.schema]
+            spark.range(0).select(columns).write.parquet(f"{target}/outcome=match")
+    stored = escape_glob(f"{absolute(output)}/outcome=reject")
+    return _summary(seen.get, lambda: spark.read.schema(result.schema).parquet(stored))
+
+
+def summarise(result: DataFrame) -> dict[str, Any]:
+    """Return what `write_result` would, without writing. Persist the result first: it is read twice."""
+    return _summary(result.agg(*_totals()).collect()[0].asDict(), lambda: result)
+
+
+def with_outcome(result: DataFrame) -> DataFrame:
+    """Add the column ``outcome``: ``match`` or ``reject``."""
+    return result.withColumn("outcome", F.when(_is_match(), "match").otherwise("reject"))
+
+
+@contextmanager
+def _replacing(output: str, folder: Location) -> Iterator[str]:
+    """Yield where to write. Spark deletes a table before it runs the job, so a replacement is staged."""
+    earlier = [] if isinstance(folder, ConnectPath) else names_in(folder)
+    if not earlier:
+        yield output
+        return
+    staging = folder / f".spark-staging-{uuid.uuid4()}"
+    try:
+        yield f"{output}/{staging.name}"
+    except BaseException:
+        with suppress(Exception):
+            remove(staging)
+        raise
+    if not (written := names_in(staging)):
+        raise StoreError(
+            "Spark and this process see different folders at the output path",
+            seen=output,
+            remedy="The earlier result is unchanged. Give the output as a URI.",
+        )
+    # In this order, _SUCCESS is absent while the table is incomplete.
+    for name in earlier:
+        remove(folder / name)
+    for name in reversed(written):
+        move(staging / name, folder / name)
+    remove(staging)
+
+
+def _totals() -> list[Column]:
+    return [F.count_if(_is_match()).alias("matches"), F.count_if(~_is_match()).alias("rejects")]
+
+
+def _summary(totals: dict[str, Any], read: Callable[[], DataFrame]) -> dict[str, Any]:
+    if not totals["rejects"]:
+        return {"matches": totals["matches"], "rejected_rows": 0, "rejects": []}
+    first = F.min(F.struct("first", "seen")).alias("one")  # `first` is null for a whole file
+    merged = rejects(read()).groupBy("file", "reason").agg(F.sum("rows").alias("rows"), first)
+    rows = merged.select("file", "rows", "one.*", "reason").orderBy("file", "reason")
+    reported = [row.asDict() for row in rows.limit(REJECTS_REPORTED_MAX).collect()]
+    count = sum(row["rows"] for row in reported)
+    if len(reported) == REJECTS_REPORTED_MAX:
+        count = merged.agg(F.sum("rows")).collect()[0][0]
+    return {"matches": totals["matches"], "rejected_rows": count, "rejects": reported}
 
 
 def _is_match() -> Column:

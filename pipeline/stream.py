@@ -1,37 +1,49 @@
-"""Matches a stream of events on Spark, with exactly-once output.
+"""Matches a stream of events on Spark.
 
-Each micro-batch uses the layout generation that was active when it started and overwrites
-``OUTPUT/batch_id=N``. A replay after a crash is therefore idempotent (see `pipeline.streaming.records`).
+Each micro-batch uses the layout generation that was active when it started, so a replay after a crash has the
+same result (`pipeline.streaming.records`). Tables take a replay once; Kafka may get it twice
+(`pipeline.streaming.sinks`).
 
-``spark.read.parquet(OUTPUT)`` returns the columns of `match_events` plus ``batch_id`` and ``outcome``
-(``match`` or ``reject``). While the stream runs, the newest micro-batch may be incomplete.
+A table has the columns of `match_events` plus ``batch_id`` and ``outcome`` (``match`` or ``reject``).
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 from pyspark.errors import StreamingQueryException
-from pyspark.sql import DataFrame, Observation, SparkSession
+from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.parquet_files import find_files
+from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.match import match_events, match_found
+from pubsub_cluster.pipeline.match import match_input, needs_of
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.task import JSON_COLUMN
-from pubsub_cluster.pipeline.outputs import check_stream_outputs, inputs_of, with_inputs
-from pubsub_cluster.pipeline.results import write_result
-from pubsub_cluster.pipeline.streaming.files import arrived_files, stream_files
-from pubsub_cluster.pipeline.streaming.records import REJECTS_RECORDED_MAX, begin_batch, write_batch
-from pubsub_cluster.shm.files.layout_folder import open_folder
+from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
+from pubsub_cluster.pipeline.spark.features import require_connector
+from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table
+from pubsub_cluster.pipeline.storage.layouts import open_layout
+from pubsub_cluster.pipeline.streaming.files import FILE_NAMES, WatchedFolder, id_kind_of, lasting_id_kind
+from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
+from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.records import (
+    REJECTS_RECORDED_MAX,
+    BatchRecord,
+    begin_batch,
+    write_batch,
+)
+from pubsub_cluster.pipeline.streaming.sinks import Sink, open_sink
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 QueryFailed = StreamingQueryException
 """What `StreamingQuery.awaitTermination` raises when the stream has ended with an error."""
@@ -48,7 +60,9 @@ def match_stream(
     *,
     every: str = EVERY_DEFAULT,
     once: bool = False,
-    files: pa.Schema | None = None,
+    files: WatchedFolder | pa.Schema | None = None,
+    output_format: str = "parquet",
+    kafka_options: Mapping[str, str] | None = None,
     **options: Any,
 ) -> StreamingQuery:
     """Start matching a stream of events.
@@ -58,21 +72,27 @@ def match_stream(
     events : DataFrame
         A streaming DataFrame with columns as for `match_events`. Its source must be replayable, like files or
         Kafka.
-    layout : path
-        Output folder of ``pipeline build``, at this path on every host. Each micro-batch uses the generation
-        that is active when it starts.
-    output : path
-        Folder for the table.
-    checkpoint : path
-        Folder of Spark's checkpoint, in the driver's file system. It belongs to this output and this layout.
+    layout : path or URI
+        Output folder of ``pipeline build``. Each micro-batch uses the generation that is active when it
+        starts.
+    output : path or URI
+        Folder for the table, or ``kafka://HOST:PORT/TOPIC``.
+    checkpoint : path or URI
+        Folder of Spark's checkpoint. It belongs to this output and this layout.
     every : str
         Trigger interval, in Spark's syntax.
     once : bool
         Stop after matching the data available now.
-    files : pyarrow.Schema, optional
-        If set, the rows of `events` are Parquet files with this schema (see `arriving_files`).
+    files : object, optional
+        From `arriving_files`: the rows of `events` name files. An Arrow schema stands for Parquet files.
+    output_format : {"parquet", "delta"}
+        Of an output folder.
+    kafka_options : mapping of str to str, optional
+        For a Kafka output: the connector's options that start with ``kafka.``.
     **options : object
-        Passed to `match_events`. `at_us` defaults to the start of each micro-batch.
+        As for `match_events`, and `drop` as for `match_files`. `at_us` defaults to the start of each
+        micro-batch. Handles change from one build to the next, so the result has the column ``id``, or with
+        ``ids=False`` the column ``generation``.
 
     Returns
     -------
@@ -91,16 +111,20 @@ def match_stream(
             "`events` is not a streaming DataFrame",
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
-    check_stream_outputs(output, checkpoint, [*inputs_of(events), layout], events.sparkSession)
-    layout, checkpoint = Path(layout).absolute(), Path(checkpoint).absolute()
-    generation = open_folder(layout)
-    if files is None:  # fail now, not in the first micro-batch
-        match_events(events, generation, **options)
-    else:
-        match_found(events.sparkSession, {}, files, generation, **options)
-    work = batch_matcher(layout, absolute(output), checkpoint, files, options)
-    writer = events.writeStream.foreachBatch(work)
-    writer = writer.option("checkpointLocation", str(checkpoint))
+    spark, inputs = events.sparkSession, [*inputs_of(events), layout]
+    sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {})
+    watched = WatchedFolder("/", "parquet") if isinstance(files, pa.Schema) else files
+    matcher = _BatchMatcher(absolute(layout), absolute(checkpoint), sink, watched, **options)
+    # Fail now, and not in the first micro-batch.
+    needs = matcher.needs(open_layout(layout, spark))
+    if files is None:
+        frame_input(events, needs, matcher.json).check_columns()
+    elif isinstance(files, WatchedFolder):
+        if FILE_NAMES[files.format] == "*":
+            check_outside(checkpoint, [files.path])
+        elif not query_id(locate_table(checkpoint, spark)) and (existing := files.existing(spark)):
+            id_kind_of(spark, existing, needs)
+    writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
     return trigger.start()
 
@@ -118,11 +142,11 @@ def arriving_files(
     Parameters
     ----------
     session : SparkSession
-    folder : path
-        At this path on every host. Files must appear atomically, for example by rename.
-    kind : {"parquet", "json"}
-        Parquet with the columns of the first existing file, or one JSON object per line. An unreadable or
-        non-conforming Parquet file is reported once among the rejects.
+    folder : path, URI or glob pattern
+        It may be empty. Files must appear atomically, for example by rename. A Delta table is followed by
+        its log.
+    kind : {"parquet", "json", "ndjson", "orc", "csv"}
+        JSON is one object per line. A damaged file is reported once among the rejects.
     event_id : str
         The event id column or field.
     files_max : int, optional
@@ -137,53 +161,72 @@ def arriving_files(
     Raises
     ------
     CallerError
-        The folder has no Parquet file to take the schema from.
+        The folder does not exist.
     """
-    folder = absolute(folder)
-    if kind == "parquet":
-        schema = find_files([folder]).schema()
-        files = with_inputs(stream_files(session, folder, files_max), [folder])
-        return files, {"event_id": event_id, "files": schema}
-    reader = session.readStream.option("ignoreMissingFiles", "true")
-    if files_max is not None:
-        reader = reader.option("maxFilesPerTrigger", files_max)
-    lines = reader.text(folder)
-    named = F.get_json_object("value", f"$['{event_id}']").alias(event_id)
-    text = F.col("value").alias(JSON_COLUMN)
-    return with_inputs(lines.select(named, text), [folder]), {"event_id": event_id, "json": JSON_COLUMN}
+    watched = WatchedFolder(absolute(folder), "ndjson" if kind == "json" else kind)
+    if watched.format not in FILE_NAMES:
+        raise CallerError("unknown input format", seen=kind, limit=["json", *FILE_NAMES])
+    if not event_id:
+        raise CallerError("a stream cannot number the events in files", remedy="Name their id column.")
+    existing = watched.existing(session)
+    if existing is not None and existing.format in TABLE_FORMATS:
+        require_connector(session, existing.format, "its package for Spark {version}")
+        limit: dict[str, Any] = {} if files_max is None else {"maxFilesPerTrigger": files_max}
+        table = session.readStream.load(watched.path, existing.format, **limit)
+        return with_inputs(table, [watched.path]), {"event_id": event_id}
+    paths = watched.stream(session, files_max)
+    return with_inputs(paths, [watched.path]), {"event_id": event_id, "files": watched}
 
 
-def batch_matcher(
-    layout: Path, output: str, checkpoint: Path, files: pa.Schema | None, options: dict[str, Any]
-) -> Callable[[DataFrame, int], None]:
-    """Return the ``foreachBatch`` function; parameters as for `match_stream`."""
+@dataclass(frozen=True)
+class _BatchMatcher:
+    """The ``foreachBatch`` function. It holds no session, because Spark Connect sends it to the server."""
 
-    def match_batch(events: DataFrame, batch_id: int) -> None:
-        begin_s = time.perf_counter()
-        at_us = options.get("at_us")
-        now_us = time.time_ns() // 1_000
-        record, generation = begin_batch(checkpoint, batch_id, layout, now_us if at_us is None else at_us)
-        given = {**options, "at_us": record.at_us}
-        place = f"{output}/batch_id={batch_id}"
-        if files is None:
-            seen = Observation()
-            counted = events.observe(seen, F.count(F.lit(1)).alias("events"))
-            summary = write_result(match_events(counted, generation, **given), place)
-            event_count = seen.get["events"]
-        else:
-            sizes, event_count = arrived_files(events)
-            summary = write_result(match_found(events.sparkSession, sizes, files, generation, **given), place)
-        rejects = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
-        for reject in rejects:
+    layout: str
+    checkpoint: str
+    sink: Sink
+    files: WatchedFolder | None
+    event_id: str = ID_COLUMN
+    json: str | None = None
+    at_us: int | None = None
+    ids: bool = True
+    owners: bool = False
+    room_bytes: int | None = None
+    tasks: int | None = None
+    drop: Collection[str] = ()
+
+    def needs(self, generation: LayoutGeneration, id_kind: str | None = None) -> Needs:
+        return needs_of(generation, self.event_id, self.drop, id_kind)
+
+    def __call__(self, batch: DataFrame, batch_id: int) -> None:
+        begin_s, spark = time.perf_counter(), batch.sparkSession
+        at_us = time.time_ns() // 1_000 if self.at_us is None else self.at_us
+        checkpoint = locate_table(self.checkpoint, spark)
+        record, generation = begin_batch(checkpoint, batch_id, locate(self.layout, spark), at_us)
+        record = self._match(batch, generation, record, checkpoint)
+        for reject in record.rejects:
             log.warning("micro-batch %d, rejected: %s", batch_id, reject)
-        record = record._replace(
-            events=event_count,
-            matches=summary["matches"],
-            rejected_rows=summary["rejected_rows"],
-            rejects=rejects,
-            seconds=round(time.perf_counter() - begin_s, 3),
-            finished=True,
+        write_batch(
+            checkpoint, record._replace(seconds=round(time.perf_counter() - begin_s, 3), finished=True)
         )
-        write_batch(checkpoint, record)
 
-    return match_batch
+    def _match(
+        self, batch: DataFrame, generation: LayoutGeneration, record: BatchRecord, checkpoint: Location
+    ) -> BatchRecord:
+        def write(events: EventInput) -> BatchRecord:
+            options: dict[str, Any] = {"ids": self.ids, "owners": self.owners, "room_bytes": self.room_bytes}
+            result = match_input(events, generation, at_us=record.at_us, tally=True, **options)
+            result = result.withMetadata("handle", {})  # no one generation holds for the whole table
+            if not self.ids:
+                result = result.withColumn("generation", F.lit(generation.generation))
+            summary = self.sink(result, record.batch_id, checkpoint)
+            summary["rejects"] = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
+            return record._replace(**summary, notes=tuple(events.warnings))
+
+        if self.files is None:
+            return write(frame_input(batch, self.needs(generation), self.json))
+        spark, listing = batch.sparkSession, self.files.arrived(batch)
+        needs = self.needs(generation, lasting_id_kind(spark, listing, self.needs(generation), checkpoint))
+        return skipping_bad_files(
+            listing, lambda good: write(listed_input(spark, good, needs, tasks=self.tasks)), may_skip_all=True
+        )

@@ -13,22 +13,27 @@ CGROUP_MEMBERSHIP = Path("/proc/self/cgroup")
 CLAIM_PREFIX = "pubsub-cluster-cpu"
 
 
-def cpu_quota() -> float | None:
-    """Return the tightest quota of this process's cgroup and its ancestors, in CPUs."""
+def control_groups(controller: str) -> list[Path]:
+    """Return the folders of this process's cgroup and its ancestors, in both cgroup versions."""
     try:
         lines = os.fsdecode(CGROUP_MEMBERSHIP.read_bytes()).splitlines()
     except OSError:
-        return None
-    quotas = []
+        return []
+    groups = []
     for line in lines:
         _, controllers, name = line.split(":", 2)
-        if controllers and "cpu" not in controllers.split(","):
+        if controllers and controller not in controllers.split(","):
             continue
-        mount = CGROUP_ROOT / "cpu" if controllers else CGROUP_ROOT
+        mount = CGROUP_ROOT / controller if controllers else CGROUP_ROOT
         group = Path(name.lstrip("/"))
         # This ends at the mount itself, where a container sees its own group.
-        quotas += [_quota_of(mount / one) for one in (group, *group.parents)]
-    return min(filter(None, quotas), default=None)
+        groups += [mount / one for one in (group, *group.parents)]
+    return groups
+
+
+def cpu_quota() -> float | None:
+    """Return the tightest quota of this process's cgroup and its ancestors, in CPUs."""
+    return min(filter(None, map(_quota_of, control_groups("cpu"))), default=None)
 
 
 def _quota_of(group: Path) -> float | None:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted, size
-from pubsub_cluster.cli.pipeline.common import cores_option, spark_session
+from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.io.paths import has_scheme
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ MEBIBYTE = 1 << 20
 @click.argument("subscriptions", nargs=-1, required=True)
 @click.option(
     "--output",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=PathOrUri(file_okay=False),
     required=True,
     help="Layout folder; each build adds a generation.",
 )
@@ -35,7 +35,7 @@ MEBIBYTE = 1 << 20
 @click.option(
     "--statistics",
     "statistics_dir",
-    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    type=PathOrUri(exists=True, file_okay=False),
     help="Output of `pipeline statistics`, as an alternative to --events.",
 )
 @click.option(
@@ -44,17 +44,17 @@ MEBIBYTE = 1 << 20
 @click.option(
     "--part-mb",
     type=click.IntRange(1),
-    help="Approximate maximum part size in MiB [default: a quarter of this host's memory].",
+    help="Approximate maximum part size in MiB [default: a quarter of an executor's memory].",
 )
 @cores_option
 @json_option
 def build(
     subscriptions: tuple[str, ...],
-    output: Path,
+    output: str,
     schema_file: str | None,
     owner: str | None,
     events: str | None,
-    statistics_dir: Path | None,
+    statistics_dir: str | None,
     parts: int | None,
     part_mb: int | None,
     cores: int | None,
@@ -68,7 +68,7 @@ def build(
     `handle` column.
 
     Invalid subscriptions are written with their errors to Parquet files in the output folder, and the exit
-    code is then 1. The driver and the executors must all see the folder at the same path.
+    code is then 1. On a Spark cluster, give the output as a URI unless every host mounts it.
 
     \b
     Example:
@@ -96,7 +96,7 @@ def build(
             output,
             schema=schema,
             events=None if events is None else spark.read.parquet(absolute(events)),
-            statistics=None if statistics_dir is None else statistics_dir / STATISTICS_FILE,
+            statistics=None if statistics_dir is None else f"{statistics_dir}/{STATISTICS_FILE}",
             parts=parts,
             part_bytes=None if part_mb is None else part_mb * MEBIBYTE,
             tell=stages.say,
@@ -114,8 +114,8 @@ def build(
         for code, count in sorted(refused.items(), key=lambda one: -one[1])[:REFUSED_SHOWN_MAX]:
             note(f"Refused {counted(count, 'row')}: {code}")
         if refused:
-            note(f"They are in {made.folder / 'refused'}, each with its error; the others are in the layout.")
-        else:
+            note(f"They are in {made.location}/refused, each with its error; the others are in the layout.")
+        elif not has_scheme(output):
             note(f"Start from it: pubsub-cluster start --layout {output}")
     if refused:
         raise SystemExit(EXIT_ERROR)
@@ -125,7 +125,7 @@ def facts_of(made: LayoutGeneration, seconds: float) -> dict[str, Any]:
     """Return the ``--json`` summary of a build."""
     return {
         "generation": made.generation,
-        "folder": str(made.folder),
+        "folder": made.location,
         "subscriptions": made.subscriptions,
         "parts": len(made.parts),
         "size_bytes": made.size_bytes,

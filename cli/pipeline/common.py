@@ -2,16 +2,38 @@
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.output.render import printable
+from pubsub_cluster.pipeline.io.paths import has_scheme
 
 REJECTS_SHOWN_MAX = 20
+SETTINGS_KEY = "pubsub_cluster.spark_settings"
 R = TypeVar("R")
+
+
+class PathOrUri(click.Path):
+    """A local path, checked as `click.Path` does, or a URI. Both become text: `pathlib` would alter a URI."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the argument without a trailing slash."""
+        if has_scheme(value):
+            return re.sub(r"(?<=[^:/])/+$", "", value)
+        return str(Path(os.fsdecode(super().convert(value, param, ctx))))
+
+
+def key_values(ctx: click.Context, param: click.Parameter, given: Sequence[str]) -> dict[str, str]:
+    """Convert a repeated ``NAME=VALUE`` option; a click callback."""
+    if not all("=" in one[1:] for one in given):
+        raise click.BadParameter("write it as NAME=VALUE", ctx, param)
+    return dict(one.split("=", 1) for one in given)
 
 
 def cores_option(command: Callable[..., R]) -> Callable[..., R]:
@@ -49,7 +71,10 @@ def spark_session(cores: int | None) -> Any:
             f"the pipeline needs Spark: {error}",
             remedy="Install the extra: pip install '.[spark]'",
         ) from None
-    return get_session(cores)
+    ctx = click.get_current_context(silent=True)
+    if ctx is None:
+        return get_session(cores)
+    return get_session(cores, ctx.meta.get(SETTINGS_KEY))
 
 
 def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted, number, table
-from pubsub_cluster.cli.pipeline.common import cores_option, spark_session
+from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
@@ -25,16 +25,16 @@ GROUPS_SHOWN_MAX = 20
 
 
 @click.command()
-@click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
+@click.option("--layout", "layout_dir", required=True, type=PathOrUri(exists=True),
               help="Output folder of `pipeline build`.")  # fmt: skip
 @click.option("--events", "event_paths", required=True, multiple=True, metavar="PATH",
-              type=click.Path(path_type=Path, exists=True),
+              type=PathOrUri(exists=True),
               help="Typical events in Parquet, one column per attribute; repeatable.")  # fmt: skip
 @click.option("--attributes", required=True, metavar="A,B,...",
               help="Attributes whose values divide the events into cells.")  # fmt: skip
 @click.option("--groups", "group_count", type=click.IntRange(1), default=100, show_default=True,
               help="Maximum number of groups.")  # fmt: skip
-@click.option("--output", required=True, type=click.Path(path_type=Path, file_okay=False),
+@click.option("--output", required=True, type=PathOrUri(file_okay=False),
               help="Folder for groups.json and members/; replaces an earlier result.")  # fmt: skip
 @click.option("--cells", type=click.IntRange(1), default=16, show_default=True,
               help="Maximum cells per attribute.")  # fmt: skip
@@ -51,11 +51,11 @@ GROUPS_SHOWN_MAX = 20
 @click.pass_context
 def groups(
     ctx: click.Context,
-    layout_dir: Path,
-    event_paths: tuple[Path, ...],
+    layout_dir: str,
+    event_paths: tuple[str, ...],
     attributes: str,
     group_count: int,
-    output: Path,
+    output: str,
     cells: int,
     spacing: Any,
     kept_max: int,
@@ -80,23 +80,20 @@ def groups(
     check_output(output, output_kinds.GROUPS, [*event_paths, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
-        from pubsub_cluster.pipeline.groups.files import job_errors, open_events, write_groups
+        from pubsub_cluster.pipeline.groups.files import open_events, write_groups
         from pubsub_cluster.pipeline.groups.job import find_groups
         from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
         names = [name.strip() for name in attributes.split(",") if name.strip()]
         options = GroupOptions(group_count, kept_max, method, measure)
-        facts = {"layout": str(layout_dir.absolute()), "attributes": names, **options._asdict()}
-        with job_errors():
-            events, rejected = open_events(session, event_paths, names)
-            found = find_groups(
-                events, layout_dir, names, options, cells=cells, spacing=spacing, tell=stages.say
-            )
-            try:
-                stages.say("writing groups")
-                body = write_groups(found, output, facts)
-            finally:
-                found.release()
+        facts = {"layout": absolute(layout_dir), "attributes": names, **options._asdict()}
+        events, rejected = open_events(session, event_paths, names)
+        found = find_groups(events, layout_dir, names, options, cells=cells, spacing=spacing, tell=stages.say)
+        try:
+            stages.say("writing groups")
+            body = write_groups(found, output, facts)
+        finally:
+            found.release()
     if as_json:
         emit_json({**body, "output": str(output), "rejected_files": [one._asdict() for one in rejected]})
     else:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -11,9 +11,15 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
-from pubsub_cluster.cli.pipeline.common import cores_option, format_options, print_rejects, spark_session
+from pubsub_cluster.cli.pipeline.common import (
+    PathOrUri,
+    cores_option,
+    format_options,
+    print_rejects,
+    spark_session,
+)
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.errors import PubSubError, StartError
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -28,11 +34,11 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
-@click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
+@click.option("--layout", "layout_dir", required=True, type=PathOrUri(exists=True),
               help="Output folder of `pipeline build`.")  # fmt: skip
 @click.option(
     "--output",
-    type=click.Path(path_type=Path),
+    type=PathOrUri(),
     help="Folder for the matches, as Parquet; replaces an earlier result.",
 )
 @click.option("--event-id", default="event_id", show_default=True,
@@ -41,7 +47,7 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @click.option("--at", metavar="TIMESTAMP", help="Time at which to evaluate validity windows [default: now].")
 @click.option("--room", "room_mib", type=click.IntRange(1), metavar="MIB",
-              help="Memory budget per host for mapped layouts [default: half its memory].")  # fmt: skip
+              help="Memory budget per host for mapped layouts [default: half an executor's].")  # fmt: skip
 @click.option("--explain", "only_explain", is_flag=True, help="Print the execution plan and exit.")
 @format_options
 @click.option("--route", type=click.Choice(["auto", "spark"]), default="auto", show_default=True,
@@ -56,8 +62,8 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 def match(
     ctx: click.Context,
     events: tuple[str, ...],
-    layout_dir: Path,
-    output: Path | None,
+    layout_dir: str,
+    output: str | None,
     event_id: str,
     ids: bool,
     owners: bool,
@@ -94,7 +100,11 @@ def match(
 
     if only_explain:
         _explain(
-            layout_dir, room_mib, as_json, lambda generation: _route(events, form, cores, generation, read)
+            layout_dir,
+            room_mib,
+            cores,
+            as_json,
+            lambda generation: _route(events, form, cores, generation, read),
         )
         return
     if output is None:
@@ -107,9 +117,9 @@ def match(
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.match import match_input
         from pubsub_cluster.pipeline.results import write_result
-        from pubsub_cluster.shm.files.layout_folder import open_folder
+        from pubsub_cluster.pipeline.storage.layouts import open_layout
 
-        generation = open_folder(layout_dir.absolute())
+        generation = open_layout(layout_dir, session)
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             found = read(session, listing, generation)
@@ -123,13 +133,13 @@ def match(
         note(printable(f"Note: {text}"))
     seconds = stages.seconds
     if as_json:
-        emit_json({**summary, "output": str(output), "seconds": seconds})
+        emit_json({**summary, "output": output, "generation": generation.generation, "seconds": seconds})
     else:
-        click.echo(f"{counted(summary['matches'], 'match', 'matches')} in {output / MATCHES_FOLDER}")
+        click.echo(f"{counted(summary['matches'], 'match', 'matches')} in {output}/{MATCHES_FOLDER}")
         note(f"{seconds:.1f} s.")
     print_rejects(summary["rejects"])
     if summary["rejects"]:
-        note(f"All rejects are in {output / REJECTS_FOLDER}")
+        note(f"All rejects are in {output}/{REJECTS_FOLDER}")
         ctx.exit(EXIT_ERROR)
 
 
@@ -153,13 +163,20 @@ def _route(
 
 
 def _explain(
-    layout_dir: Path, room_mib: int | None, as_json: bool, route_of: Callable[[Any], dict[str, Any]]
+    layout_dir: str,
+    room_mib: int | None,
+    cores: int | None,
+    as_json: bool,
+    route_of: Callable[[Any], dict[str, Any]],
 ) -> None:
     from pubsub_cluster.pipeline.matching.plan import choose_plan
-    from pubsub_cluster.shm.files.layout_folder import open_folder
+    from pubsub_cluster.pipeline.storage.layouts import open_layout
 
-    generation = open_folder(layout_dir)
-    plan = choose_plan(generation, _bytes(room_mib))
+    session = None
+    with contextlib.suppress(StartError):  # a local layout can be explained without Spark
+        session = spark_session(cores)
+    generation = open_layout(layout_dir, session)
+    plan = choose_plan(generation, _bytes(room_mib), session)
     route = route_of(generation)
     if as_json:
         emit_json({**plan._asdict(), "generation": generation.generation, "plan": plan.explain(), **route})

@@ -16,6 +16,7 @@ from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.storage.files import local_copy, locate_table, writing_into
 
 if TYPE_CHECKING:
     from pubsub_cluster.benchmarks.flights.alerts import Alert
@@ -204,7 +205,7 @@ def flights(
     """
     check_output(output, output_kinds.EVENTS, [])
     if alert_count:
-        check_output(Path(output) / ALERTS_FOLDER, output_kinds.ALERTS, [])
+        check_output(f"{output}/{ALERTS_FOLDER}", output_kinds.ALERTS, [])
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
@@ -232,10 +233,11 @@ def _prepare_alerts(spark: Any, output: str, count: int, seed: int, overwrite: b
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     stages.say("generating alerts")
-    folder = Path(output) / ALERTS_FOLDER
-    folder.mkdir(parents=True, exist_ok=True)
+    folder = locate_table(output, spark) / ALERTS_FOLDER
+    check_output(str(folder), output_kinds.ALERTS, [], spark)
     raw = folder / ALERTS_FILE
-    write_alerts(raw, draw_alerts(flights_of_events(Path(output) / "events"), count, seed))
+    with local_copy(folder.parent / "events") as events, writing_into(folder) as local:
+        write_alerts(local / ALERTS_FILE, draw_alerts(flights_of_events(events), count, seed))
     return prepare_subscriptions(
         spark,
         [str(raw)],

@@ -10,7 +10,7 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted, number, table, terminal_width
 from pubsub_cluster.cli.output.timestamps import format_timestamp
-from pubsub_cluster.cli.pipeline.common import cores_option, print_rejects, spark_session
+from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, print_rejects, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
-@click.option("--output", required=True, type=click.Path(path_type=Path, file_okay=False),
+@click.option("--output", required=True, type=PathOrUri(file_okay=False),
               help="Folder for the statistics; replaces an earlier result.")  # fmt: skip
 @click.option("--schema", "schema_file", type=click.Path(path_type=Path, dir_okay=False),
               help="The cluster's JSON schema file.")  # fmt: skip
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 def statistics(
     ctx: click.Context,
     events: tuple[str, ...],
-    output: Path,
+    output: str,
     schema_file: Path | None,
     event_id: str,
     cores: int | None,
@@ -62,7 +62,7 @@ def statistics(
 
         stages.say("counting")
         found = count_files(session, list(events), schema, event_id=event_id)
-        path = write_statistics(output, found, schema, events)
+        path = write_statistics(output, found, schema, events, session)
     seconds = stages.seconds
     lines = [with_display_values(line, schema) for line in summarise(found.frequencies)]
     count = found.frequencies.event_count

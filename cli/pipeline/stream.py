@@ -1,60 +1,85 @@
-"""``pipeline stream``: match event files as they arrive in a folder."""
+"""``pipeline stream``: match events as they arrive in a folder or a Kafka topic."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import re
 import signal
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
-from pubsub_cluster.cli.output.render import counted
-from pubsub_cluster.cli.pipeline.common import cores_option, print_rejects, spark_session
+from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.pipeline.common import (
+    PathOrUri,
+    cores_option,
+    key_values,
+    print_rejects,
+    spark_session,
+)
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.pipeline.outputs import check_stream_outputs
+from pubsub_cluster.pipeline.spark.failures import root_cause
+from pubsub_cluster.pipeline.storage.files import locate_table
+from pubsub_cluster.pipeline.streaming.kafka import (
+    REJECTS_TOPIC_SUFFIX,
+    arriving_messages,
+    is_kafka,
+    parse_topics,
+)
+from pubsub_cluster.pipeline.streaming.ownership import check_stream_outputs
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.streaming.records import BatchRecord, FinishedBatches
 
 POLL_S = 0.2
-_RAISED = re.compile(r"^(?:Caused by: )?[\w.]*(?:Error|Exception): (.+)$", re.MULTILINE)
-"""Exception lines of Spark's combined Python and Java traceback; the last is the root cause."""
 
 
 @click.command()
-@click.argument("events", type=click.Path(path_type=Path, file_okay=False, exists=True), metavar="EVENTS_DIR")
-@click.option("--layout", "layout_dir", required=True, type=click.Path(path_type=Path, exists=True),
+@click.argument("events", type=PathOrUri(file_okay=False), metavar="EVENTS")
+@click.option("--layout", "layout_dir", required=True, type=PathOrUri(exists=True),
               help="Output folder of `pipeline build`; the newest generation is used.")  # fmt: skip
-@click.option("--output", required=True, type=click.Path(path_type=Path, file_okay=False),
-              help="Folder for the matches, as Parquet.")  # fmt: skip
-@click.option("--checkpoint", required=True, type=click.Path(path_type=Path, file_okay=False),
+@click.option("--output", required=True, type=PathOrUri(file_okay=False),
+              help="Folder for the matches, or kafka://HOST:PORT/TOPIC.")  # fmt: skip
+@click.option("--output-format", type=click.Choice(["parquet", "delta"]), default="parquet",
+              show_default=True, help="Format of an output folder.")  # fmt: skip
+@click.option("--kafka-option", "kafka_options", multiple=True, metavar="NAME=VALUE", callback=key_values,
+              help="An option of Spark's Kafka connector; repeatable.")  # fmt: skip
+@click.option("--checkpoint", required=True, type=PathOrUri(file_okay=False),
               help="Folder that records the stream's progress; use one per output.")  # fmt: skip
-@click.option("--format", "kind", type=click.Choice(["parquet", "json"]), default="parquet",
+@click.option("--format", "kind", type=click.Choice(["parquet", "json", "orc", "csv"]), default="parquet",
               show_default=True, help="Input format; json is one object per line.")  # fmt: skip
-@click.option("--event-id", default="event_id", show_default=True, help="Event id column.")
-@click.option("--ids", is_flag=True, help="Add the subscriptions' text ids.")
+@click.option(
+    "--event-id",
+    default="event_id",
+    show_default=True,
+    help="Event id column; for Kafka, '' takes topic/partition/offset.",
+)
+@click.option("--ids/--no-ids", default=True, show_default=True,
+              help="Add the subscriptions' text ids, or else the generation of the handles.")  # fmt: skip
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @click.option(
     "--files", "files_max", type=click.IntRange(1), help="Maximum files per micro-batch [default: all]."
 )
 @click.option("--every", "every_s", type=click.FloatRange(min=0), default=1.0, show_default=True,
               metavar="SECONDS", help="Interval between micro-batches.")  # fmt: skip
-@click.option("--once", is_flag=True, help="Match the existing files, then exit.")
+@click.option("--once", is_flag=True, help="Match the existing events, then exit.")
+@click.option(
+    "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
+)
 @cores_option
 @json_option
 @click.pass_context
 def stream(
     ctx: click.Context,
-    events: Path,
-    layout_dir: Path,
-    output: Path,
-    checkpoint: Path,
+    events: str,
+    layout_dir: str,
+    output: str,
+    output_format: str,
+    kafka_options: dict[str, str],
+    checkpoint: str,
     kind: str,
     event_id: str,
     ids: bool,
@@ -62,37 +87,51 @@ def stream(
     files_max: int | None,
     every_s: float,
     once: bool,
+    drop: tuple[str, ...],
     cores: int | None,
     as_json: bool,
 ) -> None:
-    """Match events in files as they arrive in a folder.
+    """Match events as they arrive in a folder or a Kafka topic.
 
-    Files must be complete when they appear in EVENTS_DIR. Unreadable files are skipped and reported. Each
-    micro-batch is matched against one layout generation and prints one line. Every match is written exactly
-    once, even if the command is killed and restarted with the same checkpoint. Runs until Ctrl-C. With
-    --once, the exit code is 1 if anything is rejected.
+    EVENTS is a folder, in which files must be complete when they appear, or kafka://HOST:PORT/TOPIC with a
+    JSON event per message. Damaged files are skipped and reported. Each micro-batch is matched against one
+    layout generation and prints one line. Runs until Ctrl-C. With --once, the exit code is 1 if anything is
+    rejected.
+
+    A folder gets every match exactly once, even if the command is killed and restarted with the same
+    checkpoint. A topic gets it at least once, and rejects go to TOPIC.rejects.
 
     \b
     Example:
       pubsub-cluster pipeline stream incoming/ --layout layout --output matches --checkpoint checkpoint
-      pubsub-cluster pipeline stream incoming/ --layout layout --output matches --checkpoint checkpoint --once
+      pubsub-cluster pipeline stream kafka://host:9092/events --layout layout --output out --checkpoint state
     """
+    for address in filter(is_kafka, (events, output)):
+        parse_topics(address)
+    if is_kafka(events) and files_max is not None:
+        raise click.UsageError("--files is for folders; use --kafka-option maxOffsetsPerTrigger=N")
     check_stream_outputs(output, checkpoint, [events, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.stream import arriving_files, match_stream
         from pubsub_cluster.pipeline.streaming.records import FinishedBatches
 
-        finished = FinishedBatches(checkpoint)
+        finished = FinishedBatches(locate_table(checkpoint, session))
         stages.say("starting the stream")
-        arriving, of_files = arriving_files(
-            session, events, kind=kind, event_id=event_id, files_max=files_max
-        )
-        options: dict[str, Any] = {"ids": ids, "owners": owners, "once": once, **of_files}
+        if is_kafka(events):
+            arriving, options = arriving_messages(
+                session, events, event_id=event_id or None, kafka_options=kafka_options
+            )
+        else:
+            arriving, options = arriving_files(
+                session, events, kind=kind, event_id=event_id, files_max=files_max
+            )
+        options |= {"ids": ids, "owners": owners, "once": once, "drop": drop}
+        options |= {"output_format": output_format, "kafka_options": kafka_options}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
         query = match_stream(arriving, layout_dir, output, checkpoint, **options)
     if not once:
-        note(f"Watching {events} for files; press Ctrl-C to stop.")
+        note(f"Watching {events}; press Ctrl-C to stop.")
     try:
         with _interruptible() as interrupted:
             batches, has_rejects = _follow(query, finished, interrupted, as_json)
@@ -102,7 +141,8 @@ def stream(
         raise KeyboardInterrupt
     note(f"{counted(batches, 'micro-batch', 'micro-batches')} in {output}")
     if has_rejects:
-        note(f"All rejects are in {output}/*/outcome=reject")
+        where = REJECTS_TOPIC_SUFFIX if is_kafka(output) else ", in the rows with outcome=reject"
+        note(f"All rejects are in {output}{where}")
         ctx.exit(EXIT_ERROR)
 
 
@@ -128,20 +168,23 @@ def _follow(
     logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     batches, has_rejects = 0, False
     ended = False
+    noted: tuple[str, ...] = ()
     while not ended and not interrupted.is_set():
         try:
             ended = query.awaitTermination(POLL_S)
         except QueryFailed as error:
-            raised = _RAISED.findall(str(error))
             raise PubSubError(
                 "the stream failed",
-                seen=raised[-1] if raised else str(error),
+                seen=root_cause(error),
                 remedy="Restart with the same checkpoint to resume.",
             ) from None
         finally:
             for record in finished.take():
                 batches += 1
                 has_rejects |= bool(record.rejects)
+                if record.notes != noted:
+                    for text in (noted := record.notes):
+                        note(printable(f"Note: {text}"))
                 _print(record, as_json)
     return batches, has_rejects
 

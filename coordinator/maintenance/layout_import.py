@@ -33,7 +33,13 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
+from pubsub_cluster.shm.files.layout_folder import (
+    LayoutGeneration,
+    is_current,
+    map_changes,
+    map_part,
+    open_folder,
+)
 from pubsub_cluster.shm.index.layout import layout_lengths, move_layout
 from pubsub_cluster.tuner import messages as wire
 
@@ -163,7 +169,7 @@ def prebuilt_layout(resources: Resources, store: ChangeLog, registry: Registry) 
 
 def _as_built(resources: Resources, registry: Registry, found: LayoutGeneration) -> wire.Built | None:
     """Copy the single part's layout into a segment and return a tuner-style build message."""
-    layout = map_part(found.paths[0]).layout
+    layout = map_part(found.paths[0]).layout if is_current(found.paths[0]) else None
     if layout is None:
         return None
     counts = tuple(registry.catalogue.counts())

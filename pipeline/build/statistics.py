@@ -25,12 +25,14 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
+from pubsub_cluster.pipeline.io.paths import has_scheme
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.storage.files import Location, locate, writing_into
 from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.tuner.messages import STATISTICS_FILE
@@ -203,8 +205,14 @@ def _merged_rows(rows: Iterable[Mapping[str, Any]]) -> tuple[Frequencies, Reject
     return frequencies, rejects
 
 
-def write_statistics(folder: Path, found: Statistics, schema: Schema, sources: Sequence[str]) -> Path:
-    """Write the file for ``tune import-statistics`` and return its path.
+def write_statistics(
+    folder: str | Path,
+    found: Statistics,
+    schema: Schema,
+    sources: Sequence[str],
+    spark: SparkSession | None = None,
+) -> Location:
+    """Write the file for ``tune import-statistics`` and return its path. A URI needs `spark`.
 
     Raises
     ------
@@ -212,16 +220,18 @@ def write_statistics(folder: Path, found: Statistics, schema: Schema, sources: S
         `check_output` refuses the folder.
     OSError
     """
-    check_output(folder, output_kinds.STATISTICS, sources)
-    folder.mkdir(parents=True, exist_ok=True)
-    path = folder / STATISTICS_FILE
+    check_output(folder, output_kinds.STATISTICS, sources, spark)
+    target = locate(folder, spark) if has_scheme(folder) else Path(folder)
     about = {
         "sources": list(sources)[:SOURCES_LISTED_MAX],
         "source_count": len(sources),
         "made_us": time.time_ns() // 1_000,
     }
-    write_frequencies(path, StoredFrequencies(found.frequencies, schema.to_json(), about))
-    return path
+    with writing_into(target) as local:
+        write_frequencies(
+            local / STATISTICS_FILE, StoredFrequencies(found.frequencies, schema.to_json(), about)
+        )
+    return target / STATISTICS_FILE
 
 
 def summarise(frequencies: Frequencies) -> list[dict[str, Any]]:

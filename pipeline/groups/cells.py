@@ -7,7 +7,6 @@ additive, so partitioning does not affect them. This module does not depend on S
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -16,8 +15,9 @@ import pyarrow as pa
 
 from pubsub_cluster.language.arrays import F8, I4, I8, U8
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch import RawBatch, decode_payload, payload_from_columns
-from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
+from pubsub_cluster.shm.files.layout_folder import map_part
 from pubsub_cluster.tuner.multicast.grid import Grid
 from pubsub_cluster.tuner.multicast.groups import CellTotals, Interests, cell_totals, pack_bits
 from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells, rectangle_cells
@@ -42,15 +42,13 @@ class Layout(NamedTuple):
 
     Attributes
     ----------
-    root : str
-        A layout folder, under this path on every host.
-    generation : int
+    parts : tuple of Selection
+        One for each part.
     share_count : int
         Number of tasks that share the owners of each part.
     """
 
-    root: str
-    generation: int
+    parts: tuple[Selection, ...]
     share_count: int
 
 
@@ -82,12 +80,11 @@ def interest_batches(
     Input column ``id`` is ``part * share_count + share``. An owner appears once for each part in which it has
     subscriptions.
     """
-    paths: list[Path] | None = None
     for batch in batches:
         for number in batch.column("id").to_pylist():
-            paths = paths or open_folder(Path(layout.root), layout.generation).paths
             part, share = divmod(number, layout.share_count)
-            mapped = map_part(paths[part])
+            with received(layout.parts[part]) as generation:
+                mapped = map_part(generation.paths[part])
             reader, counts = mapped.catalogue, mapped.catalogue.capacity
             for block in owner_cells(reader, counts, grid, share=OwnerPartition(share, layout.share_count)):
                 yield _owner_batch([reader.owner_name(owner) for owner in block.owner.tolist()], block.cells)

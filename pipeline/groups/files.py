@@ -1,6 +1,6 @@
 """Input and output files of the multicast grouping job.
 
-Events are read from Parquet. The output is::
+The output is::
 
     OUTPUT/groups.json   the grid, the group of each cell, the cost of each group
     OUTPUT/members/      Parquet: group int, owner string
@@ -11,26 +11,27 @@ To find an event's group, locate its cell with `tuner.multicast.grid.Grid.from_j
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
+from functools import reduce
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import orjson
-import pyarrow as pa
-from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import functions as F
+from pyspark.sql.types import NumericType
 
-from pubsub_cluster.language.errors import CallerError, ClusterError
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.groups.job import GroupingResult
-from pubsub_cluster.pipeline.io.parquet_files import FILE_ERRORS, find_files, open_file
-from pubsub_cluster.pipeline.matching.slices import lacking_columns
+from pubsub_cluster.pipeline.io.bad_files import plain_path
+from pubsub_cluster.pipeline.io.frames import read_frames
+from pubsub_cluster.pipeline.io.listing import list_input
+from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.storage.files import locate_table, writing_into
 
 GROUPS_FILE, MEMBERS_FOLDER = "groups.json", "members"
-_RAISED = re.compile(r"[\w.]+(Error|Exception): ")
 
 
 class RejectedFile(NamedTuple):
@@ -50,87 +51,58 @@ class RejectedFile(NamedTuple):
 
 
 def open_events(
-    session: SparkSession, paths: Sequence[Path], attributes: Sequence[str]
+    session: SparkSession, paths: Sequence[str], attributes: Sequence[str]
 ) -> tuple[DataFrame, list[RejectedFile]]:
-    """Return the events in Parquet files, and the files that cannot be used.
+    """Return the grid's columns of Parquet, ORC or Delta events, and the files that cannot be used.
 
-    A file is rejected by its footer: damaged, without a column, or with one of another type than in the
-    first.
-
-    Parameters
-    ----------
-    session : SparkSession
-    paths : sequence of Path
-        Files, and folders of ``*.parquet``.
-    attributes : sequence of str
-        Columns that are needed.
+    A file is rejected if its footer is damaged, or if a column has another type than in the files before it.
 
     Raises
     ------
     CallerError
-        There is no file, or none that can be used.
+        There is no file, or none that can be read.
     """
-    good: list[str] = []
-    expected: dict[str, pa.DataType] = {}
-    rejected: list[RejectedFile] = []
-    for path in find_files([str(path) for path in paths]).sizes:
-        try:
-            with open_file(path) as file:
-                schema, rows = file.schema_arrow, file.metadata.num_rows
-        except FILE_ERRORS as error:
-            rejected.append(RejectedFile(path, None, f"it cannot be read: {error}"))
-            continue
-        if not expected and set(attributes) <= set(schema.names):
-            expected = {name: schema.field(name).type for name in attributes}
-        reason = lacking_columns(schema, expected or dict.fromkeys(attributes))
-        if reason:
-            rejected.append(RejectedFile(path, rows, reason))
+    frames, listing = read_frames(session, list_input(session, paths))
+    listing.check_readable()
+    rejected = [RejectedFile(file, None, f"it cannot be read: {cause}") for file, cause in listing.bad]
+    expected: dict[str, str] = {}
+    usable = []
+    for frame in frames:
+        kinds = {
+            field.name: "number" if isinstance(field.dataType, NumericType) else field.dataType.simpleString()
+            for field in frame.schema
+            if field.name in attributes
+        }
+        if other := next((name for name in kinds if expected.get(name, kinds[name]) != kinds[name]), None):
+            reason = f"column {other} is {kinds[other]}, but {expected[other]} in the first file"
+            counts = frame.groupBy(F.input_file_name()).count().collect()
+            rejected += [RejectedFile(plain_path(file), rows, reason) for file, rows in counts]
         else:
-            good.append(path)
-    if not good:
-        raise CallerError(
-            "no readable event files were found",
-            seen=[f"{one.file}: {one.reason}" for one in rejected] or [str(path) for path in paths],
-            limit="Parquet files with a column for each attribute of the grid",
-        )
-    return session.read.parquet(*good), rejected
+            expected |= kinds
+            usable.append(frame.select(*map(column_named, kinds)))
+    return reduce(lambda left, right: left.unionByName(right, allowMissingColumns=True), usable), sorted(
+        rejected
+    )
 
 
-def write_groups(found: GroupingResult, output: Path, facts: dict[str, Any]) -> dict[str, Any]:
+def write_groups(found: GroupingResult, output: str | Path, facts: dict[str, Any]) -> dict[str, Any]:
     """Write groups and members, replacing an earlier result; return the content of ``groups.json``.
 
     Parameters
     ----------
     found : GroupingResult
-    output : Path
+    output : path or URI
         Output folder; created if missing.
     facts : dict
         Extra keys for ``groups.json``.
     """
-    check_output(output, output_kinds.GROUPS, inputs_of(found.members))
-    output.mkdir(parents=True, exist_ok=True)
+    spark = found.members.sparkSession
+    check_output(output, output_kinds.GROUPS, inputs_of(found.members), spark)
     body = {**facts, "owners": found.owner_count, "events": found.events.event_count}
     body |= {"refused_events": found.events.refused, **found.groups.to_json()}
-    found.members.write.mode("overwrite").parquet(str((output / MEMBERS_FOLDER).absolute()))
-    part = output / f"{GROUPS_FILE}.part"
-    part.write_bytes(orjson.dumps(body))
-    part.replace(output / GROUPS_FILE)
+    found.members.write.mode("overwrite").parquet(f"{absolute(output)}/{MEMBERS_FOLDER}")
+    with writing_into(locate_table(output, spark)) as local:
+        part = local / f"{GROUPS_FILE}.part"
+        part.write_bytes(orjson.dumps(body))
+        part.replace(local / GROUPS_FILE)
     return body
-
-
-@contextmanager
-def job_errors() -> Iterator[None]:
-    """Convert a Spark failure to a `ClusterError` with the worker's message and no stack trace.
-
-    Raises
-    ------
-    ClusterError
-    """
-    try:
-        yield
-    except PySparkException as error:
-        lines = str(error).splitlines()
-        raised = [line for line in lines if _RAISED.match(line)] or [line for line in lines if line.strip()]
-        raise ClusterError(
-            "a job on Spark failed", seen=raised[-1].strip() if raised else type(error).__name__
-        ) from error

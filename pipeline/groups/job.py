@@ -41,7 +41,9 @@ from pubsub_cluster.pipeline.groups.cells import (
     totals_of,
 )
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, open_folder
+from pubsub_cluster.pipeline.spark.features import collect_arrow
+from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 from pubsub_cluster.tuner.multicast.clustering import CellGrouping, form, group_members
 from pubsub_cluster.tuner.multicast.grid import CELLS_PER_ATTRIBUTE_DEFAULT, Grid, Spacing, grid_of_sample
 from pubsub_cluster.tuner.multicast.groups import (
@@ -132,7 +134,7 @@ def choose_grid(
     LimitError
         The grid would have too many cells.
     """
-    picked = _picked(events, attributes).orderBy(F.rand(SAMPLE_SEED)).limit(SAMPLE_EVENTS).toArrow()
+    picked = collect_arrow(_picked(events, attributes).orderBy(F.rand(SAMPLE_SEED)).limit(SAMPLE_EVENTS))
     batch = pa.record_batch([column.combine_chunks() for column in picked.columns], schema=picked.schema)
     raw = read_events(batch, schema)
     if raw.event_count and len(raw.refused) == raw.event_count:
@@ -150,7 +152,7 @@ def weigh_cells(events: DataFrame, grid: Grid, schema: Schema = EMPTY_SCHEMA) ->
     """
     picked = _picked(events, [dimension.attribute for dimension in grid.dimensions])
     counted = picked.mapInArrow(partial(count_batches, grid=grid, schema=schema), "cell long, count long")
-    table = counted.groupBy("cell").agg(F.sum("count").alias("count")).toArrow()
+    table = collect_arrow(counted.groupBy("cell").agg(F.sum("count").alias("count")))
     cell, count = table.column("cell").to_numpy(), table.column("count").to_numpy()
     inside = cell >= 0
     weight = np.zeros(grid.cell_count)
@@ -168,14 +170,13 @@ def layout_interests(
     ----------
     session : SparkSession
     layout : LayoutGeneration
-        Under the same path on every host.
     grid : Grid
     tasks : int, optional
         Minimum number of tasks; defaults to the number of shuffle partitions.
     """
     tasks = tasks or int(session.conf.get("spark.sql.shuffle.partitions") or 1)
     shares = -(-tasks // len(layout.parts)) if layout.parts else 1
-    work = Layout(str(layout.folder.parent), layout.generation, shares)
+    work = Layout(select_parts(session, layout, [(idx,) for idx in range(len(layout.parts))]), shares)
     count = len(layout.parts) * shares
     found = session.range(0, count, 1, max(count, 1)).mapInArrow(
         partial(interest_batches, layout=work, grid=grid), OWNER_CELLS_TYPE
@@ -227,8 +228,8 @@ def find_groups(
     ----------
     events : DataFrame
         Representative events, one column per attribute.
-    layout : path or LayoutGeneration
-        A folder of ``pipeline build``, under this path on every host.
+    layout : path, URI or LayoutGeneration
+        A folder of ``pipeline build``.
     attributes : sequence of str
         The grid's attributes.
     options : GroupOptions
@@ -251,14 +252,14 @@ def find_groups(
         The layout cannot be used.
     """
     check_options(options)
-    generation = layout if isinstance(layout, LayoutGeneration) else open_folder(Path(layout).absolute())
+    generation = open_layout(layout, events.sparkSession)
     tell("choosing a grid")
     grid = choose_grid(events, attributes, generation.schema, cells, spacing)
     tell(f"counting events in {grid.cell_count:,} cells")
     weights = weigh_cells(events, grid, generation.schema)
     interests = layout_interests(events.sparkSession, generation, grid, tasks)
     found = group_owners(interests, grid, weights, options, driver_bytes_max=driver_bytes_max, tell=tell)
-    return found._replace(members=with_inputs(found.members, [*inputs_of(events), generation.folder]))
+    return found._replace(members=with_inputs(found.members, [*inputs_of(events), generation.location]))
 
 
 def group_owners(
@@ -326,7 +327,7 @@ def _totals(interests: DataFrame, grid: Grid) -> tuple[CellTotals, int]:
     added = parts.groupBy("cell").agg(
         F.sum("size").alias("size"), F.bit_xor("low").alias("low"), F.bit_xor("high").alias("high")
     )
-    return totals_of(added.toArrow(), grid)
+    return totals_of(collect_arrow(added), grid)
 
 
 def _form(
@@ -342,7 +343,7 @@ def _form(
             remedy="Keep fewer cells, or raise `driver_bytes_max`.",
             limit_name="driver_bytes_max",
         )
-    bits = kept_members(of_kept.select("cells").toArrow(), len(kept.cell))
+    bits = kept_members(collect_arrow(of_kept.select("cells")), len(kept.cell))
     formed = form(options.method, kept.weight, bits, options.group_count, options.measure)
     return formed, np.bitwise_count(group_members(bits, formed.group)).sum(axis=1, dtype=np.int64)
 

@@ -23,6 +23,7 @@ FILE_FORMATS = ("parquet", "orc", "ndjson", "csv")
 TABLE_FORMATS = ("delta", "iceberg", "hudi", "table")
 """A connector or, for ``table``, Spark's catalog decides which files count."""
 
+NO_FILES = "no input files were found"
 _SUFFIXES = {
     ".csv": "csv", ".tsv": "csv", ".ndjson": "ndjson", ".jsonl": "ndjson", ".json": "ndjson",
     ".parquet": "parquet", ".parq": "parquet", ".pq": "parquet", ".orc": "orc",
@@ -120,7 +121,7 @@ def list_input(spark: SparkSession, paths: Sequence[str], form: str | None = Non
     if tables := _tables(spark, roots, files):
         return _table_listing(given, tables)
     if not files:
-        raise CallerError("no input files were found", seen=list(paths))
+        raise CallerError(NO_FILES, seen=list(paths))
     form = form or format_of(files)
     ignored = {file for file in files.keys() - set(given) if _is_foreign(file, form)}
     if len(ignored) == len(files):
@@ -159,13 +160,14 @@ def format_of(files: Iterable[str]) -> str:
     return forms.pop()
 
 
-def skipping_bad_files(listing: Listing, run: Callable[[Listing], R]) -> R:
+def skipping_bad_files(listing: Listing, run: Callable[[Listing], R], may_skip_all: bool = False) -> R:
     """Run a job, and again without each file in which Spark meets damage.
 
     Spark's own ``ignoreCorruptFiles`` would drop rows without a report, also after a network error.
     """
     while True:
-        listing.check_readable()
+        if not may_skip_all:
+            listing.check_readable()
         try:
             return run(listing)
         except Exception as error:

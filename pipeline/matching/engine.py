@@ -6,8 +6,7 @@ task carries only a `Selection`.
 
 from __future__ import annotations
 
-import functools
-from pathlib import Path
+from collections import OrderedDict
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -17,9 +16,10 @@ import pyarrow as pa
 from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part, open_folder
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.visibility import Visibility
@@ -28,29 +28,10 @@ EVENTS_PER_CALL_MAX = 16_384
 """Larger batches are no faster, and a call holds its events and matches in memory together."""
 
 ENGINES_KEPT = 2
-"""Engines cached per worker: the active generation, and the previous one while a stream switches."""
+"""Engines cached per worker, for jobs with different layout folders that run side by side."""
 
 LIMITS = Limits(events_per_batch_max=EVENTS_PER_CALL_MAX, batch_size_bytes_max=1 << 40)
 _GENERATION = 1
-
-
-class Selection(NamedTuple):
-    """A small, picklable reference to the layout parts to match against.
-
-    Attributes
-    ----------
-    root : str
-        A layout folder, as every worker sees it.
-    generation : int
-    made_ns : int
-        Modification time of the manifest, to distinguish a folder that was deleted and rebuilt.
-    parts : tuple of int
-    """
-
-    root: str
-    generation: int
-    made_ns: int
-    parts: tuple[int, ...]
 
 
 class BatchMatches(NamedTuple):
@@ -191,8 +172,18 @@ class _Part:
         ]
 
 
-@functools.lru_cache(maxsize=ENGINES_KEPT)
+_engines: OrderedDict[Selection, PartsEngine] = OrderedDict()
+
+
 def engine_of(selection: Selection) -> PartsEngine:
     """Return the engine of a selection in this process, mapped at its first use."""
-    generation = open_folder(Path(selection.root), selection.generation)
-    return PartsEngine(generation, selection.parts)
+    if selection not in _engines:
+        # A bundle is sized to fill the memory, so other parts and generations of its folder must go first.
+        for known in [known for known in _engines if known.root == selection.root]:
+            del _engines[known]
+        if len(_engines) >= ENGINES_KEPT:
+            _engines.popitem(last=False)
+        with received(selection) as generation:
+            _engines[selection] = PartsEngine(generation, selection.parts)
+    _engines.move_to_end(selection)
+    return _engines[selection]

@@ -7,12 +7,14 @@ subscription is in one part, so results are simply concatenated.
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
-import psutil
+from typing import TYPE_CHECKING, NamedTuple
 
 from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
 
 MEMORY_SHARE = 0.5
 """Fraction of host memory for mapped layouts; the rest is for events, results and Spark."""
@@ -53,22 +55,25 @@ class Plan(NamedTuple):
         )
 
 
-def choose_plan(generation: LayoutGeneration, room_bytes: int | None = None) -> Plan:
+def choose_plan(
+    generation: LayoutGeneration, room_bytes: int | None = None, spark: SparkSession | None = None
+) -> Plan:
     """Bundle the parts of a catalogue.
 
     Parameters
     ----------
     generation : LayoutGeneration
     room_bytes : int, optional
-        Memory of a host for mapped layouts; half of this machine's by default, which is right where the
-        executors' hosts are like the driver's.
+        Memory of a host for mapped layouts; by default half of what an executor has beside its heap.
+    spark : SparkSession, optional
+        Without it, executors are taken to be like this machine.
 
     Raises
     ------
     LimitError
         One part alone is larger than that.
     """
-    budget = int(MEMORY_SHARE * psutil.virtual_memory().total) if room_bytes is None else room_bytes
+    budget = int(MEMORY_SHARE * executor_memory_bytes(spark)) if room_bytes is None else room_bytes
     bundles: list[list[int]] = []
     left = 0
     for idx, part in enumerate(generation.parts):

@@ -14,14 +14,13 @@ from pubsub_cluster.pipeline.matching.engine import (
     EVENTS_PER_CALL_MAX,
     BatchMatches,
     PartsEngine,
-    Selection,
     engine_of,
 )
 from pubsub_cluster.pipeline.matching.events import BatchReader
+from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 
 RESULT_ROWS = 1 << 14
-JSON_COLUMN = "_json"
 NO_ID = "the event has no id"
 
 P = ParamSpec("P")
@@ -34,11 +33,14 @@ class MatchOptions(NamedTuple):
     ----------
     at_us : int
     ids, owners : bool
+    tally : bool
+        Add rows that count the events: ``handle`` is the count, and all else is null.
     """
 
     at_us: int
     ids: bool
     owners: bool
+    tally: bool = False
 
 
 def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
@@ -86,6 +88,8 @@ def match_batches(
                         events.file, NO_ID, count, None, f"null, absent or not convertible to {id_type}"
                     )
             yield result
+            if reports and answer.tally:
+                yield pa.RecordBatch.from_pylist([{"handle": len(ids)}], result.schema)
     if reports:
         yield from _reject_rows(rejects, id_type, answer)
 

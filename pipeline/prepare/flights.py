@@ -32,6 +32,7 @@ from pubsub_cluster.pipeline.prepare.tables import (
     rejects_of_files,
     validate,
 )
+from pubsub_cluster.pipeline.spark.features import require_version
 
 MISSING = "NA"
 
@@ -96,6 +97,7 @@ def prepare_flights(
     folder = (data_folder() if folder is None else folder).absolute()
     schema = flights_schema()
     output = absolute(output)
+    require_version(4, 0, "preparing the flights", "run this step on a newer local Spark")
     check_output(output, output_kinds.EVENTS, [folder], spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     with tempfile.TemporaryDirectory(prefix="pubsub-cluster-flights-") as scratch:

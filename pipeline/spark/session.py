@@ -10,6 +10,7 @@ import os
 import shutil
 import sys
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TypeAlias
 
@@ -36,13 +37,15 @@ LOCAL_REMOTE = "local"
 """Prefix of ``SPARK_REMOTE`` when pyspark starts its own Spark Connect server."""
 
 
-def get_session(cores: int | None = None) -> SparkSession:
+def get_session(cores: int | None = None, settings: Mapping[str, str] | None = None) -> SparkSession:
     """Return the active or submitted session, or start a local one.
 
     Parameters
     ----------
     cores : int, optional
         Cores for a local session; all by default.
+    settings : mapping of str to str, optional
+        Spark settings for a session that is created here.
 
     Raises
     ------
@@ -52,13 +55,16 @@ def get_session(cores: int | None = None) -> SparkSession:
     active = SparkSession.getActiveSession()
     if active is not None:
         return active
+    given: Options = {**(settings or {})}
     builder = SparkSession.builder.appName("pubsub-cluster")
     if os.environ.get("SPARK_REMOTE", "").startswith(LOCAL_REMOTE):
         _prepare_for_jvm()
-        return builder.config(map=_local_options(cores) | CONNECT_OPTIONS).getOrCreate()
-    if any(name in os.environ for name in SUBMITTED_VARIABLES):
-        return builder.getOrCreate()
-    return local_session(cores)
+        return builder.config(map=_local_options(cores) | CONNECT_OPTIONS | given).getOrCreate()
+    if any(name in os.environ for name in SUBMITTED_VARIABLES) or not str(
+        given.get("spark.master", "local")
+    ).startswith("local"):
+        return builder.config(map=given).getOrCreate()
+    return local_session(cores, **(settings or {}))
 
 
 def local_session(cores: int | None = None, **options: str) -> SparkSession:

@@ -1,59 +1,85 @@
-"""Streams the paths of arriving Parquet files, for workers to read.
+"""Streams the paths of arriving files; each micro-batch then reads its files as a batch job would.
 
-Spark's own reader would end the stream at an unreadable file; workers report it instead. The checkpoint
+Spark's own streaming readers need the columns in advance and end the stream at a damaged file. The checkpoint
 records the files of each micro-batch, so a replay gets the same ones.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+import contextlib
+import itertools
+from typing import NamedTuple
 
-import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import types as T
 
-from pubsub_cluster.pipeline.io.parquet_files import FILE_ERRORS, SUFFIX, open_file
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.io.listing import NO_FILES, Listing, list_input, listing_of
+from pubsub_cluster.pipeline.matching.feeds import listed_input
+from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.storage.files import Location, load_json, store_json
+from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 
+FILES_SAMPLED = 16
+"""Files that are looked at for the type of the event ids."""
 _FILE = "path string, modificationTime timestamp, length long, content binary"
-_FOUND = pa.schema([("path", pa.string()), ("size", pa.int64()), ("events", pa.int64())])
-_FOUND_TYPE = "path string, size long, events long"
-_LOCAL = re.compile(r"file:/+")
+_HIVE = "[0-9]*_[0-9],[0-9]*_copy_*[0-9]"
+FILE_NAMES = {
+    "parquet": f"{{*.parquet,*.parq,*.pq,{_HIVE}}}",
+    "orc": f"{{*.orc,{_HIVE}}}",
+    "ndjson": "*",
+    "csv": "*",
+}
+"""The files that a stream takes, by format."""
 
 
-def stream_files(session: SparkSession, folder: str, files_max: int | None = None) -> DataFrame:
-    """Stream the paths and sizes of ``*.parquet`` files arriving below a folder.
+class WatchedFolder(NamedTuple):
+    """A folder or glob pattern, and the format of its files."""
 
-    Parameters
-    ----------
-    session : SparkSession
-    folder : str
-    files_max : int, optional
-        Maximum files per micro-batch.
-    """
-    reader = session.readStream.format("binaryFile").schema(_FILE)
-    reader = reader.option("pathGlobFilter", f"*{SUFFIX}").option("recursiveFileLookup", "true")
-    reader = reader.option("ignoreMissingFiles", "true")
-    if files_max is not None:
-        reader = reader.option("maxFilesPerTrigger", files_max)
-    return reader.load(folder).select("path", "length")
+    path: str
+    format: str
+
+    def existing(self, spark: SparkSession) -> Listing | None:
+        """Return what the folder holds now; None if it is empty. Raises `CallerError` if it is missing."""
+        try:
+            return list_input(spark, [self.path], self.format)
+        except CallerError as error:
+            if error.condition != NO_FILES:
+                raise
+        return None
+
+    def stream(self, spark: SparkSession, files_max: int | None) -> DataFrame:
+        """Return a stream of the files' paths."""
+        reader = spark.readStream.format("binaryFile").schema(_FILE)
+        # By default, Spark silently skips a file that was last modified a week before the newest one.
+        reader = reader.options(
+            pathGlobFilter=FILE_NAMES[self.format], recursiveFileLookup=True, maxFileAge="36500d"
+        )
+        if files_max is not None:
+            reader = reader.option("maxFilesPerTrigger", files_max)
+        return reader.load(self.path).select("path", "length")
+
+    def arrived(self, batch: DataFrame) -> Listing:
+        """Return the files of a micro-batch."""
+        return listing_of([row["path"] for row in batch.collect()], self.format, self.path)
 
 
-def arrived_files(files: DataFrame) -> tuple[dict[str, int], int]:
-    """Return a micro-batch's file sizes by path, and its event count from the Parquet footers."""
-    found = files.mapInArrow(_count_events, _FOUND_TYPE).collect()
-    return {row["path"]: row["size"] for row in found}, sum(row["events"] for row in found)
+def id_kind_of(spark: SparkSession, listing: Listing, needs: Needs) -> str:
+    """Return the type of the ids in some files, ``long`` or ``string``, or raise `CallerError`."""
+    sample = Listing(listing.format, (), dict(itertools.islice(listing.files.items(), FILES_SAMPLED)))
+    found = listed_input(spark, sample, needs)
+    found.check_columns()
+    return "string" if found.id_type == T.StringType() else "long"
 
 
-def _count_events(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    for batch in batches:
-        paths = [_LOCAL.sub("/", path, count=1) for path in batch.column("path").to_pylist()]
-        counts = pa.array(map(_events_of, paths), pa.int64())
-        yield pa.RecordBatch.from_arrays([pa.array(paths), batch.column("length"), counts], schema=_FOUND)
-
-
-def _events_of(path: str) -> int:
+def lasting_id_kind(spark: SparkSession, listing: Listing, needs: Needs, checkpoint: Location) -> str:
+    """Return the type of a stream's ids. The first micro-batch fixes it, so that all form one table."""
+    path = checkpoint / RECORDS_DIR / "ids.json"
+    with contextlib.suppress(FileNotFoundError):
+        return str(load_json(path)["kind"])
     try:
-        with open_file(path) as file:
-            return int(file.metadata.num_rows)
-    except FILE_ERRORS:
-        return 0  # matching reports the file
+        kind = id_kind_of(spark, listing, needs)
+    except CallerError:  # text can hold whatever comes later
+        kind = "string"
+    store_json(path, {"kind": kind})
+    return kind

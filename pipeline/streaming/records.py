@@ -10,13 +10,12 @@ The outcome is added afterwards for progress reporting.
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any, NamedTuple
 
-import orjson
-
 from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, open_folder, write_json
+from pubsub_cluster.pipeline.storage.files import Location, highest_number, load_json, remove, store_json
+from pubsub_cluster.pipeline.storage.layouts import open_generation
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 RECORDS_DIR = "pubsub_cluster"
 REJECTS_RECORDED_MAX = 20
@@ -45,6 +44,8 @@ class BatchRecord(NamedTuple):
         Its result is written. Spark's own commit follows: it may yet be replayed, with the same result.
     rejects : tuple of dict
         The first rejects, by file and reason (`pipeline.results`).
+    notes : tuple of str
+        Warnings about the input, such as attributes without a column.
     """
 
     batch_id: int
@@ -57,18 +58,19 @@ class BatchRecord(NamedTuple):
     seconds: float = 0.0
     finished: bool = False
     rejects: tuple[dict[str, Any], ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 def begin_batch(
-    checkpoint: Path, batch_id: int, layout: Path, at_us: int
+    checkpoint: Location, batch_id: int, layout: Location, at_us: int
 ) -> tuple[BatchRecord, LayoutGeneration]:
     """Return a micro-batch's record and generation; a new batch records the active generation.
 
     Parameters
     ----------
-    checkpoint : Path
+    checkpoint : Location
     batch_id : int
-    layout : Path
+    layout : Location
         The layout folder.
     at_us : int
         Time of acceptance of a batch that is new.
@@ -80,10 +82,11 @@ def begin_batch(
     """
     record = read_batch(checkpoint, batch_id)
     if record is None:
-        generation = open_folder(layout)
+        generation = open_generation(layout)
         record = BatchRecord(batch_id, str(layout), generation.generation, at_us)
         write_batch(checkpoint, record)
-        batch_path(checkpoint, batch_id - RECORDS_KEPT).unlink(missing_ok=True)
+        if batch_id >= RECORDS_KEPT:
+            remove(batch_path(checkpoint, batch_id - RECORDS_KEPT))
         return record, generation
     if record.layout != str(layout):
         raise StoreError(
@@ -94,7 +97,7 @@ def begin_batch(
             "checkpoint and a new output.",
         )
     try:
-        return record, open_folder(layout, record.generation)
+        return record, open_generation(layout, record.generation)
     except StoreError as error:
         raise StoreError(
             f"micro-batch {batch_id} was started with generation {record.generation} of the layout, which "
@@ -110,14 +113,13 @@ class FinishedBatches:
 
     Parameters
     ----------
-    checkpoint : Path
+    checkpoint : Location
         Batches that had already finished are not reported unless they are replayed.
     """
 
-    def __init__(self, checkpoint: Path) -> None:
+    def __init__(self, checkpoint: Location) -> None:
         self._checkpoint = checkpoint
-        names = [path.stem for path in (checkpoint / RECORDS_DIR).glob("batch-*.json")]
-        self._next = max((int(name.rpartition("-")[2]) for name in names), default=0)
+        self._next = highest_number(checkpoint / RECORDS_DIR, r"batch-(\d+)\.json", default=0)
         self._known = read_batch(checkpoint, self._next)
 
     def take(self) -> list[BatchRecord]:
@@ -134,14 +136,12 @@ class FinishedBatches:
         return found
 
 
-def write_batch(checkpoint: Path, record: BatchRecord) -> None:
+def write_batch(checkpoint: Location, record: BatchRecord) -> None:
     """Write a record; durable when this returns."""
-    path = batch_path(checkpoint, record.batch_id)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    write_json(path, record._asdict())
+    store_json(batch_path(checkpoint, record.batch_id), record._asdict())
 
 
-def read_batch(checkpoint: Path, batch_id: int) -> BatchRecord | None:
+def read_batch(checkpoint: Location, batch_id: int) -> BatchRecord | None:
     """Return the record of a micro-batch; None when it was never begun.
 
     Raises
@@ -151,8 +151,8 @@ def read_batch(checkpoint: Path, batch_id: int) -> BatchRecord | None:
     """
     path = batch_path(checkpoint, batch_id)
     try:
-        record = BatchRecord(**orjson.loads(path.read_bytes()))
-        return record._replace(rejects=tuple(record.rejects))
+        record = BatchRecord(**load_json(path))
+        return record._replace(rejects=tuple(record.rejects), notes=tuple(record.notes))
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError) as error:
@@ -163,6 +163,6 @@ def read_batch(checkpoint: Path, batch_id: int) -> BatchRecord | None:
         ) from None
 
 
-def batch_path(checkpoint: Path, batch_id: int) -> Path:
+def batch_path(checkpoint: Location, batch_id: int) -> Location:
     """Return where the record of a micro-batch is."""
     return checkpoint / RECORDS_DIR / f"batch-{batch_id:012d}.json"

@@ -6,17 +6,18 @@
     DIR/generation-000001/changes-00000.packed  the subscriptions as originally written
     DIR/generation-000001/refused/              rejected rows and their errors
 
-Each part is self-contained; a catalogue that fits on one host has one part. Damaged or incompatible files are
-refused (`shm.files.packed_file`). A new generation is activated by an atomic rename, and the last few are
-kept for existing readers. Matching needs only the parts; a cluster also imports the changes
-(`coordinator.maintenance.layout_import`).
+Each part is self-contained; a catalogue that fits on one host has one part. Damaged files are refused
+(`shm.files.packed_file`). Writing ``current.json`` activates a generation. The last few are kept and any that
+a reader holds (`shm.files.holds`). Matching needs only the parts; a cluster also imports the changes
+(`coordinator.maintenance.layout_import`). A part in another release's format is recompiled from the changes.
 """
 
 from __future__ import annotations
 
+import itertools
 import os
-import shutil
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -31,7 +32,9 @@ from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
+from pubsub_cluster.shm.files.holds import remove_unless_held
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened, put_in_place
+from pubsub_cluster.shm.files.recompile import recompile
 from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.shm.segments.column_plan import layout_version
 
@@ -39,8 +42,8 @@ FOLDER_FORMAT = 1
 PART_KIND, CHANGES_KIND = "layout", "changes"
 CURRENT_FILE, MANIFEST_FILE = "current.json", "manifest.json"
 GENERATIONS_KEPT = 3
-_TREE_VERSION = 2_275_185_018
-"""Layout version of earlier releases: the current columns plus those of an optional tree."""
+_TREE_VERSION, _WITHOUT_TREE_VERSION = 2_275_185_018, 1_455_972_216
+"""Layout versions that differ only in the columns of an optional tree."""
 _CATALOGUE, _LAYOUT = "catalogue.", "layout."
 _CATALOGUE_COLUMNS = [name for name in CatalogueColumns._fields if name != "removed_version"]
 
@@ -91,6 +94,8 @@ class LayoutGeneration(NamedTuple):
         Additional build information.
     changes : tuple of ChangesInfo
         In version order; empty if the folder supports matching only.
+    origin : str or None
+        Path or URI of the generation's folder, if `folder` is only a local copy.
     """
 
     folder: Path
@@ -99,6 +104,12 @@ class LayoutGeneration(NamedTuple):
     parts: tuple[PartInfo, ...]
     facts: dict[str, Any]
     changes: tuple[ChangesInfo, ...] = ()
+    origin: str | None = None
+
+    @property
+    def location(self) -> str:
+        """Path or URI at which the generation is stored."""
+        return self.origin or str(self.folder)
 
     @property
     def paths(self) -> list[Path]:
@@ -123,7 +134,7 @@ class MappedPart(NamedTuple):
     ----------
     catalogue : CatalogueReader
     layout : LayoutView or None
-        None if the stored index is a tree, which earlier releases could write; build one from `catalogue`.
+        None if the stored index is in another release's format; build one from `catalogue`.
     """
 
     catalogue: CatalogueReader
@@ -168,7 +179,7 @@ def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> Pa
             file.add(_CATALOGUE + name, catalogue.columns[name])
         for name, column in layout._asdict().items():
             file.add(_LAYOUT + name, column)
-        size_bytes = file.finish({"counts": list(catalogue.counts), "versions": _versions()})
+        size_bytes = file.finish({"counts": list(catalogue.counts), "versions": part_versions()})
     return PartInfo(path.name, catalogue.counts.rows, size_bytes)
 
 
@@ -178,10 +189,12 @@ def map_part(path: Path) -> MappedPart:
     Raises
     ------
     StoreError
-        Missing, damaged, or of another version.
+        Missing, damaged, or of another format and without change files.
     """
+    if not is_current(path):
+        generation = _open_generation(path.parent)
+        return MappedPart(CatalogueReader.over(recompile_part(generation, path)), None)
     with opened(path, PART_KIND) as file:
-        _check_version(file)
         packed = PackedCatalogue(
             CatalogueCounts(*file.facts["counts"]), _columns(file, _CATALOGUE, _CATALOGUE_COLUMNS)
         )
@@ -211,8 +224,9 @@ def map_changes(path: Path) -> MappedChanges:
 
 def part_tests_any_attribute(path: Path) -> bool:
     """Return whether a part has an ``ANY ATTRIBUTE`` predicate; raises as `map_part`."""
+    if not is_current(path):
+        return bool((map_part(path).catalogue.columns.predicate_attribute < 0).any())
     with opened(path, PART_KIND) as file:
-        _check_version(file)
         return bool((file.column(_CATALOGUE + "predicate_attribute") < 0).any())
 
 
@@ -224,8 +238,10 @@ def part_attributes(path: Path) -> list[str]:
     StoreError
         As `map_part`.
     """
+    if not is_current(path):
+        catalogue = map_part(path).catalogue
+        return list(map(catalogue.attribute_name, range(catalogue.capacity.attributes)))
     with opened(path, PART_KIND) as file:
-        _check_version(file)
         start, size, heap = (
             file.column(_CATALOGUE + name) for name in ("attribute_name_start", "attribute_name_size", "heap")
         )
@@ -233,37 +249,82 @@ def part_attributes(path: Path) -> list[str]:
         return [heap[first : first + length].tobytes().decode() for first, length in bounds]
 
 
-def _check_version(file: PackedFile) -> None:
-    if file.facts["versions"] not in (_versions(), [layout_version("catalogue"), _TREE_VERSION]):
+def is_current(path: Path) -> bool:
+    """Return whether this release can map a part as it is; raises `StoreError`."""
+    catalogue, layout = part_versions()
+    with opened(path, PART_KIND) as file:
+        if file.facts["versions"] == [catalogue, _TREE_VERSION]:
+            return layout == _WITHOUT_TREE_VERSION
+        return bool(file.facts["versions"] == [catalogue, layout])
+
+
+def changes_of_part(generation: LayoutGeneration, path: Path) -> list[Path]:
+    """Return the change files of a part. Both kinds of file divide the same sequence of subscriptions."""
+    idx = generation.paths.index(path)
+    first = sum(part.subscriptions for part in generation.parts[:idx])
+    count = generation.parts[idx].subscriptions
+    ends = itertools.accumulate(one.subscriptions for one in generation.changes)
+    own = [one for one, end in zip(generation.changes, ends, strict=True) if first < end <= first + count]
+    if sum(one.subscriptions for one in own) != count:
         raise StoreError(
-            f"the layout file {file.path.name} was written by another version of pubsub-cluster",
-            seen=file.facts["versions"],
-            limit=_versions(),
+            f"the layout file {path.name} is of another version, with no change files to upgrade from",
+            seen=generation.location,
             remedy="Build it again with this version: pubsub-cluster pipeline build",
-            path=str(file.path),
         )
+    return [generation.folder / one.file for one in own]
+
+
+def recompile_part(generation: LayoutGeneration, path: Path) -> PackedCatalogue:
+    """Return a part's catalogue in this release's format, with the same handles."""
+    files = list(map(map_changes, changes_of_part(generation, path)))
+    groups = (changes for file in files for _, changes in file.groups)
+    return recompile(groups, sum(len(file.handle) for file in files), generation.schema)
 
 
 def _columns(file: PackedFile, prefix: str, names: Any) -> dict[str, Any]:
     return {name: file.column(prefix + name) for name in names}
 
 
-def _versions() -> list[int]:
+def part_versions() -> list[int]:
+    """Return the format of the parts that this release writes."""
     return [layout_version("catalogue"), layout_version("layout")]
+
+
+def generation_name(generation: int) -> str:
+    """Return the name of a generation's folder."""
+    return f"generation-{generation:06d}"
+
+
+def generation_numbers(names: Iterable[str]) -> list[int]:
+    """Return the generations among the entries of a layout folder, oldest first."""
+    return sorted(int(found[1]) for name in names if (found := re.fullmatch(r"generation-(\d+)", name)))
+
+
+def outdated_generations(names: Iterable[str], active: int) -> list[str]:
+    """Return the entries of a layout folder that are too old to keep."""
+    numbers = [number for number in generation_numbers(names) if number <= active]
+    return list(map(generation_name, numbers[:-GENERATIONS_KEPT]))
 
 
 def begin_generation(root: Path) -> tuple[int, Path]:
     """Make the folder of the next generation; return its number and path."""
     root.mkdir(parents=True, exist_ok=True)
-    known = [int(path.name.partition("-")[2]) for path in root.glob("generation-*")]
-    generation = max(known, default=0) + 1
-    folder = root / f"generation-{generation:06d}"
+    generation = max(generation_numbers(os.listdir(root)), default=0) + 1
+    folder = root / generation_name(generation)
     folder.mkdir()
     return generation, folder
 
 
 def publish_generation(root: Path, made: LayoutGeneration) -> None:
     """Activate a complete generation and delete all but the last few."""
+    for name, body in commit_files(made).items():
+        write_json(root / name, body)
+    for name in outdated_generations(os.listdir(root), made.generation):
+        remove_unless_held(root / name / MANIFEST_FILE)
+
+
+def commit_files(made: LayoutGeneration) -> dict[str, dict[str, Any]]:
+    """Return the JSON files that activate a generation, by relative path and in the order of writing."""
     body = {
         "format": FOLDER_FORMAT,
         "generation": made.generation,
@@ -272,10 +333,10 @@ def publish_generation(root: Path, made: LayoutGeneration) -> None:
         "changes": [one._asdict() for one in made.changes],
         "facts": made.facts,
     }
-    write_json(made.folder / MANIFEST_FILE, body)
-    write_json(root / CURRENT_FILE, {"format": FOLDER_FORMAT, "generation": made.generation})
-    for folder in sorted(root.glob("generation-*"))[:-GENERATIONS_KEPT]:
-        shutil.rmtree(folder, ignore_errors=True)
+    return {
+        f"{generation_name(made.generation)}/{MANIFEST_FILE}": body,
+        CURRENT_FILE: {"format": FOLDER_FORMAT, "generation": made.generation},
+    }
 
 
 def write_json(path: Path, body: dict[str, Any]) -> None:
@@ -304,7 +365,10 @@ def open_folder(root: Path, generation: int | None = None) -> LayoutGeneration:
     """
     if generation is None:
         generation = _read(root / CURRENT_FILE)["generation"]
-    folder = root / f"generation-{generation:06d}"
+    return _open_generation(root / generation_name(generation))
+
+
+def _open_generation(folder: Path) -> LayoutGeneration:
     body = _read(folder / MANIFEST_FILE)
     return LayoutGeneration(
         folder,
@@ -317,13 +381,18 @@ def open_folder(root: Path, generation: int | None = None) -> LayoutGeneration:
 
 
 def _read(path: Path) -> dict[str, Any]:
+    return checked_json(str(path), lambda: orjson.loads(path.read_bytes()))
+
+
+def checked_json(path: str, load: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    """Load a JSON file of a layout folder and check its format; raises `StoreError`."""
     remedy = "Build it: pubsub-cluster pipeline build"
     try:
-        body: dict[str, Any] = orjson.loads(path.read_bytes())
+        body = load()
     except OSError as error:
         raise StoreError(
             "the path is not a layout folder, or the generation no longer exists",
-            seen=f"{path}: {error.strerror}",
+            seen=f"{path}: {error.strerror or 'not found'}",
             remedy=remedy,
         ) from None
     except ValueError as error:
@@ -334,6 +403,6 @@ def _read(path: Path) -> dict[str, Any]:
             seen=body.get("format"),
             limit=FOLDER_FORMAT,
             remedy=remedy,
-            path=str(path),
+            path=path,
         )
     return body

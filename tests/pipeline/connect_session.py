@@ -17,7 +17,7 @@ from pubsub_cluster.pipeline.spark.session import get_session
 def main() -> None:
     """Run what standard input says."""
     done = [CliRunner().invoke(pipeline, arguments) for arguments in json.load(sys.stdin)]
-    told = [[one.exit_code, one.stdout, repr(one.exception or "")] for one in done]
+    told = [[one.exit_code, one.stdout, str(one.exception or "")] for one in done]
     json.dump({"session": type(get_session()).__module__, "commands": told}, sys.stdout)
 
 

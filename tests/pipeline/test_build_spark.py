@@ -6,6 +6,7 @@ import json
 import os
 import signal
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -115,25 +116,25 @@ def test_a_torn_file_is_named_and_nothing_is_built(spark: SparkSession, tmp_path
     assert not list((tmp_path / "layout").glob("*"))
 
 
-def test_a_killed_worker_changes_nothing(
+def test_tasks_that_die_or_meet_io_errors_are_retried(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In each stage a task writes a file, and its worker dies before that is told."""
     from pubsub_cluster.pipeline.build import job as module
+    from pubsub_cluster.pipeline.build import tasks
 
-    marks, told = tmp_path, module._report_rows
+    def failing_once(stage: str, *args: Any, **options: Any) -> Iterator[dict[str, Any]]:
+        for report in getattr(tasks, stage)(*args, **options):  # in a worker, so not patched
+            if not (tmp_path / f"killed-{stage}").exists():
+                (tmp_path / f"killed-{stage}").touch()
+                if stage == "write_part":
+                    os.kill(os.getpid(), signal.SIGKILL)
+                raise TimeoutError
+            yield report
 
-    def killed_once(said: Iterator[dict[str, Any]], number: int | None = None) -> Iterator[pa.RecordBatch]:
-        stage = marks / f"killed-{'fragments' if number is None else 'parts'}"
-        for batch in told(said, number):
-            if not stage.exists():
-                stage.touch()
-                os.kill(os.getpid(), signal.SIGKILL)
-            yield batch
-
-    monkeypatch.setattr(module, "_report_rows", killed_once)
+    for stage in ("write_fragments", "write_part"):
+        monkeypatch.setattr(tasks, stage, partial(failing_once, stage))
     made = module.build(subscriptions(spark, list(range(9)), bad=2), tmp_path / "layout")
-    assert len(list(marks.glob("killed-*"))) == 2
+    assert len(list(tmp_path.glob("killed-*"))) == 2
     assert found_in(made) == [
         [k + 1 for k in range(9) if k % 7 == n % 7 and n > k % 11] for n in range(len(EVENTS))
     ]

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.pipeline.storage.shipping import Selection
 from tests.pipeline.folders import write_folder
 from tests.support.owned_catalogue import owned_catalogue
 
@@ -178,7 +179,11 @@ def test_layout_parts_are_read_by_shares(tmp_path: Path) -> None:
     write_folder(root, [{"owner": owner, "expr": text} for owner, text in subscriptions], parts=2)
     ids = pa.record_batch([pa.array(range(6))], names=["id"])
     rows = [
-        row for batch in interest_batches([ids], Layout(str(root), 1, 3), GRID) for row in batch.to_pylist()
+        row
+        for batch in interest_batches(
+            [ids], Layout(tuple(Selection(str(root), 1, 0, (idx,)) for idx in range(3)), 3), GRID
+        )
+        for row in batch.to_pylist()
     ]
     assert sorted(row["owner"] for row in rows) == sorted([f"o{n}" for n in range(5)] * 2), "once per part"
     rows.sort(key=lambda row: row["owner"])

@@ -23,7 +23,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json, expre
 from pubsub_cluster.pipeline.matching import engine as engines
 from pubsub_cluster.pipeline.matching import slices as slice_reader
 from pubsub_cluster.pipeline.matching import task as match_worker
-from pubsub_cluster.pipeline.matching.engine import PartsEngine, Selection
+from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.events import column_payload, json_payload
 from pubsub_cluster.pipeline.matching.plan import (
     TASK_BYTES_MAX,
@@ -34,6 +34,7 @@ from pubsub_cluster.pipeline.matching.plan import (
 )
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
+from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.files.layout_folder import open_folder
 from tests.pipeline.folders import write_folder

@@ -14,7 +14,8 @@ from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.outputs import check_output, check_stream_outputs
+from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.streaming.ownership import check_stream_outputs, claim
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -130,12 +131,18 @@ def test_uris(tmp_path: Path) -> None:
     ]:
         with pytest.raises(CallerError, match=OVERLAP):
             check_output(output, output_kinds.MATCHES, [source])
-    assert "cannot be a URI" in refusal("build lake --output s3a://bucket/layout")
+    assert OVERLAP in refusal("build viewfs://store/lake/rules --output viewfs://store/lake")
 
 
 def test_a_stream_keeps_to_its_own_output() -> None:
     assert "inside one of its inputs" in refusal(f"{STREAM} link/out")
     create(f"out/batch_id=0/outcome=match/{PART}", "out/_checkpoint/offsets/0")
+    check_stream_outputs("out", "out/_checkpoint", ["lake"])
+    assert "another checkpoint" in refusal(f"{STREAM} out")
+    create("checkpoint/offsets/7")  # another query that is further on
+    for checkpoint in ("out/_checkpoint", "checkpoint"):
+        Path(checkpoint, "metadata").write_text(f'{{"id": "{checkpoint}"}}')
+    claim(Path("out"), Path("out/_checkpoint"))
     check_stream_outputs("out", "out/_checkpoint", ["lake"])
     assert "another checkpoint" in refusal(f"{STREAM} out")
 
@@ -171,6 +178,11 @@ def test_an_output_on_another_file_system(spark: SparkSession, tmp_path: Path) -
     result = spark.sql("select 1L as event_id, 1L as handle, string(null) as reject")
     for _ in range(2):
         assert write_result(result, "viewfs://outputs/mount/my out")["matches"] == 1
-    with pytest.raises(CallerError, match=FOREIGN):
-        write_result(result, "viewfs://outputs/mount/lake")
+    create("hidden/_delta_log/0.json")
+    for name in ("lake", "hidden", "conf/schema.json"):
+        with pytest.raises(CallerError, match=FOREIGN):
+            write_result(result, f"viewfs://outputs/mount/{name}")
+    assert FOREIGN in refusal("build conf/schema.json --output viewfs://outputs/mount/layout")
+    with pytest.raises(CallerError, match="cannot hold a URI"):
+        write_result(result, Path("viewfs://outputs/mount/new"))
     assert Path("lake/events/a.parquet").exists()

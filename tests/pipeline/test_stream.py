@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -184,27 +185,54 @@ def test_the_command_says_what_each_micro_batch_came_to(spark: SparkSession, tmp
     (tmp_path / "events" / "a.json").write_text(
         '{"event_id": "x", "price": 1}\n{"event_id": "y", "price": 9}\n'
     )
-    (tmp_path / "events" / "b.json").write_text('{"event_id": "z", "kind": "odd"}\n{"pri\n')
+    (tmp_path / "events" / "b.json").write_text('{"event_id": "z", "kind": "odd"}\n\n{"price": 1}\n{"pri\n')
     names = ("layout", "output", "checkpoint")
     arguments = [
         str(tmp_path / "events"),
         *(part for name in names for part in (f"--{name}", tmp_path / name)),
     ]
-    arguments = ["stream", *map(str, arguments), "--once", "--json", "--files", "2"]
+    arguments = ["stream", *map(str, arguments), "--once", "--json", "--files", "2", "--no-ids"]
     done = CliRunner().invoke(pipeline, [*arguments, "--format", "json"])
     told = [json.loads(line) for line in done.stdout.splitlines()]
-    assert done.exit_code == 1 and "Rejected: the events: 1 rows" in done.stderr, done.output
+    assert done.exit_code == 1 and "b.json: 1 rows" in done.stderr, done.output
     assert [(one["batch_id"], one["events"], one["matches"], one["rejected_rows"]) for one in told] == [
-        (0, 4, 2, 1)
+        (0, 5, 2, 2)
     ]
     rows = spark.read.parquet(str(tmp_path / "output")).where("outcome = 'match'").collect()
     assert sorted((row["event_id"], row["handle"]) for row in rows) == [("x", 1), ("z", 2)]
+    assert {row["generation"] for row in rows} == {1}
     (tmp_path / "layout" / "current.json").write_text("{}")
     (tmp_path / "events" / "c.json").write_text('{"event_id": "w", "price": 1}\n')
     failed = CliRunner().invoke(pipeline, [*arguments, "--format", "json"])
     assert failed.exit_code == 1 and isinstance(failed.exception, StoreError)
-    none = CliRunner().invoke(pipeline, arguments)
-    assert isinstance(none.exception, CallerError) and "no Parquet files" in str(none.exception)
+
+
+def test_an_empty_folder_fills_with_partitions_while_the_layout_changes(
+    spark: SparkSession, tmp_path: Path
+) -> None:
+    from pubsub_cluster.pipeline.stream import arriving_files, match_stream
+
+    def arrive(name: str, event_id: int) -> None:
+        pq.write_table(pa.table({"event_id": [event_id]}), tmp_path / "next")
+        if event_id == 2:
+            os.utime(tmp_path / "next", (1e9, 1e9))  # moved in from an archive
+        os.renames(tmp_path / "next", tmp_path / "events" / name)
+
+    rules = [{"id": "a", "expr": "country = 'FR'"}, {"id": "m", "expr": "country = 'DE'"}]
+    write_folder(tmp_path / "layout", rules[1:])
+    (tmp_path / "events").mkdir()
+    events, options = arriving_files(spark, tmp_path / "events")
+    query = match_stream(events, *(tmp_path / name for name in ("layout", "output", "checkpoint")), **options)
+    try:
+        arrive("_temporary/0/country=DE/a.parquet", 1)
+        arrive("country=DE/a.parquet", 1)
+        query.processAllAvailable()
+        write_folder(tmp_path / "layout", rules)
+        arrive("country=FR/000000_0", 2)
+        query.processAllAvailable()
+    finally:
+        query.stop()
+    assert table(spark, tmp_path) == [(0, 1, "m"), (1, 2, "a")]
 
 
 def test_a_file_that_cannot_be_read_is_told_and_the_stream_goes_on(
@@ -214,7 +242,7 @@ def test_a_file_that_cannot_be_read_is_told_and_the_stream_goes_on(
     events = tmp_path / "events"
     write_events(events, 0)
     (events / "torn.parquet").write_bytes(b"PAR1 and nothing else")
-    pq.write_table(pa.table({"event_id": [1, 2]}), events / "lacks.parquet")
+    pq.write_table(pa.table({"price": [1, 2]}), events / "lacks.parquet")
     names = ("layout", "output", "checkpoint")
     arguments = ["stream", str(events), "--once", "--ids", "--json"]
     arguments += [str(part) for name in names for part in (f"--{name}", tmp_path / name)]
@@ -223,7 +251,7 @@ def test_a_file_that_cannot_be_read_is_told_and_the_stream_goes_on(
     assert done.exit_code == 1 and (told["events"], told["matches"], told["rejected_rows"]) == (6, 5, 2)
     rejects = [(Path(one["file"]).name, one["rows"], one["reason"]) for one in told["rejects"]]
     assert rejects == [
-        ("lacks.parquet", 2, "the file has no column price, kind"),
+        ("lacks.parquet", 2, "the event has no id"),
         ("torn.parquet", 0, "the file cannot be read as Parquet"),
     ]
     assert f"Rejected: {events / 'torn.parquet'}: 0 rows" in done.stderr

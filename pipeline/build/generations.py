@@ -1,0 +1,43 @@
+"""Adds a generation to a layout folder, local or remote.
+
+Nothing is renamed on a remote file system. The files are uploaded under their final names, then the manifest,
+and last ``current.json``; until then readers do not know of them.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.pipeline.storage.files import Location, create, names_in, remove, store_json
+from pubsub_cluster.shm.files import layout_folder
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, generation_name, generation_numbers
+
+WORK_DIR = "work"
+
+
+def begin(root: Location) -> tuple[int, Location]:
+    """Reserve the next generation; return its number and folder."""
+    try:
+        if isinstance(root, Path):
+            return layout_folder.begin_generation(root)
+        number = max(generation_numbers(names_in(root)), default=0) + 1
+        create(root / generation_name(number) / WORK_DIR / "reserved", b"")
+    except OSError as error:
+        raise StoreError(
+            "the layout folder cannot be written",
+            seen=f"{error.strerror or 'another build has begun'} ({root})",
+            remedy="Choose a writable folder, and run one build at a time.",
+        ) from error
+    return number, root / generation_name(number)
+
+
+def publish(root: Location, made: LayoutGeneration) -> None:
+    """Activate a generation whose files are complete, and delete all but the last few."""
+    if isinstance(root, Path):
+        layout_folder.publish_generation(root, made)
+        return
+    for name, body in layout_folder.commit_files(made).items():
+        store_json(root / name, body)
+    for name in layout_folder.outdated_generations(names_in(root), made.generation):
+        remove(root / name)

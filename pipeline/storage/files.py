@@ -1,0 +1,153 @@
+"""The driver's file operations, alike for local paths and URIs."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import orjson
+
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.io.paths import absolute, has_scheme, local_path
+from pubsub_cluster.pipeline.spark.features import is_connect
+from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+Location = Path | RemotePath
+
+
+def locate(path: str | Path, spark: SparkSession | None) -> Location:
+    """Return the location of a path or URI; a path without a scheme is on this machine."""
+    if (local := local_path(path)) is not None:
+        return local
+    if isinstance(path, Path):
+        raise CallerError(
+            "pathlib.Path cannot hold a URI, because it merges the slashes",
+            seen=str(path),
+            remedy="Pass the URI as a string.",
+        )
+    if spark is None:
+        raise CallerError("a URI needs a Spark session", seen=path, remedy="Start a session first.")
+    uri = re.sub(r"(?<=[^:/])/+$", "", path)
+    if re.fullmatch(r"[^/]+//[^/]+", uri):  # without a path, Hadoop would take the user's home folder
+        uri += "/"
+    return (ConnectPath if is_connect(spark) else RemotePath)(uri, spark)
+
+
+def locate_table(path: str | Path, spark: SparkSession | None) -> Location:
+    """Return where Spark itself writes a path: without a scheme, on its default file system."""
+    if spark is not None and not has_scheme(path) and not is_connect(spark):
+        default = spark._jsparkSession.sessionState().newHadoopConf().get("fs.defaultFS")
+        if not default.startswith("file:"):
+            return locate(default.removesuffix("/") + absolute(path), spark)
+    return locate(path, spark)
+
+
+def names_in(folder: Location) -> list[str]:
+    """Return the sorted entries of a folder; none if it does not exist."""
+    try:
+        return sorted(os.listdir(folder) if isinstance(folder, Path) else folder.names())
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+
+
+def highest_number(folder: Location, pattern: str, default: int = -1) -> int:
+    """Return the highest number that the group of `pattern` finds among the entries of a folder."""
+    found = (re.fullmatch(pattern, name) for name in names_in(folder))
+    return max((int(one[1]) for one in found if one), default=default)
+
+
+def remove(path: Location) -> None:
+    """Delete a file or folder, if it exists."""
+    if isinstance(path, RemotePath):
+        path.remove()
+    elif path.is_dir():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def move(source: Location, target: Location) -> None:
+    """Move a file or folder to a free name on the same file system."""
+    if isinstance(source, RemotePath):
+        source.move(str(target))
+    else:
+        source.rename(str(target))
+
+
+def create(path: Location, content: bytes) -> None:
+    """Write a small file, or raise `FileExistsError`."""
+    if isinstance(path, RemotePath):
+        path.write_bytes(content, overwrite=False)
+        return
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("xb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def store_json(path: Location, body: dict[str, Any]) -> None:
+    """Replace a small JSON file so that `load_json` finds the old or the new content, even after a crash.
+
+    Object stores have no atomic rename and HDFS has no atomic overwrite. So a complete copy exists for as
+    long as the file itself may be incomplete.
+    """
+    from pubsub_cluster.shm.files.layout_folder import write_json
+
+    if isinstance(path, Path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_json(path, body)
+        return
+    copy = path.parent / f"{path.name}.part"
+    for target in (copy, path):
+        target.write_bytes(orjson.dumps(body, option=orjson.OPT_INDENT_2))
+    copy.remove()
+
+
+def load_json(path: Location) -> Any:
+    """Read a file of `store_json`; raises `FileNotFoundError`, or `ValueError` if it is damaged."""
+    with contextlib.suppress(ValueError):
+        return orjson.loads(path.read_bytes())
+    with contextlib.suppress(FileNotFoundError, ValueError):
+        return orjson.loads((path.parent / f"{path.name}.part").read_bytes())
+    return orjson.loads(path.read_bytes())  # the writer may have finished meanwhile
+
+
+@contextlib.contextmanager
+def scratch_folder() -> Iterator[Path]:
+    """Yield a local temporary folder."""
+    with tempfile.TemporaryDirectory(prefix="pubsub-cluster-") as folder:
+        yield Path(folder)
+
+
+@contextlib.contextmanager
+def local_copy(path: Location) -> Iterator[Path]:
+    """Yield a file or folder at a local path, for reading."""
+    if isinstance(path, Path):
+        yield path
+        return
+    with scratch_folder() as scratch:
+        path.download(scratch / path.name)
+        yield scratch / path.name
+
+
+@contextlib.contextmanager
+def writing_into(folder: Location) -> Iterator[Path]:
+    """Yield a local folder whose files are in `folder` when the block has completed."""
+    if isinstance(folder, Path):
+        folder.mkdir(parents=True, exist_ok=True)
+        yield folder
+        return
+    with scratch_folder() as scratch:
+        yield scratch
+        for file in filter(Path.is_file, scratch.rglob("*")):
+            (folder / str(file.relative_to(scratch))).upload(file)

@@ -1,0 +1,91 @@
+"""Kafka topics as a stream's source and sink, by Spark's connector: ``kafka://HOST:PORT/TOPIC``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.spark.features import require_connector
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+REJECTS_TOPIC_SUFFIX = ".rejects"
+_ADDRESS = re.compile(r"kafka://((?:[^/,@\s]+:\d+,?)+)/([\w.-]+(?:,[\w.-]+)*)", re.ASCII)
+_PACKAGE = "org.apache.spark:spark-sql-kafka-0-10_{scala}:{version}"
+
+
+class Topics(NamedTuple):
+    """Brokers, separated by commas, and topics on them."""
+
+    servers: str
+    names: list[str]
+
+
+def is_kafka(place: object) -> bool:
+    """Return whether an input or output names Kafka topics."""
+    return str(place).startswith("kafka:/")
+
+
+def parse_topics(address: str) -> Topics:
+    """Split a Kafka address, or raise `CallerError`."""
+    found = _ADDRESS.fullmatch(address)
+    if found is None:
+        raise CallerError(
+            "the Kafka address is malformed",
+            seen=re.sub(r"//.*@", "//...@", address),
+            limit="kafka://HOST:PORT[,HOST:PORT...]/TOPIC[,TOPIC...]",
+            remedy="Credentials and other settings go in --kafka-option.",
+        )
+    return Topics(found[1], found[2].split(","))
+
+
+def require_kafka(spark: SparkSession) -> None:
+    """Raise `CallerError` if Spark lacks its Kafka connector."""
+    require_connector(spark, "kafka", _PACKAGE)
+
+
+def arriving_messages(
+    session: SparkSession,
+    address: str,
+    *,
+    event_id: str | None = "event_id",
+    kafka_options: Mapping[str, str] | None = None,
+) -> tuple[DataFrame, dict[str, Any]]:
+    """Return the JSON events in Kafka topics, and the keyword arguments that `match_stream` needs for them.
+
+    Parameters
+    ----------
+    session : SparkSession
+    address : str
+        ``kafka://HOST:PORT/TOPIC``; separate several brokers or topics by commas.
+    event_id : str or None
+        The member with the event's id, or a dotted path to it. With None, it is ``topic/partition/offset``.
+    kafka_options : mapping of str to str, optional
+        Options of Spark's connector. A new checkpoint starts at the earliest offsets, and reads only
+        committed transactions, unless they say otherwise.
+    """
+    from pyspark.sql import functions as F
+
+    from pubsub_cluster.pipeline.outputs import with_inputs
+
+    servers, names = parse_topics(address)
+    require_kafka(session)
+    options = {
+        "startingOffsets": "earliest",
+        "kafka.isolation.level": "read_committed",
+        **(kafka_options or {}),
+    }
+    options |= {"kafka.bootstrap.servers": servers, "subscribe": ",".join(names)}
+    messages = session.readStream.format("kafka").options(**options).load()
+    text = F.col("value").cast("string")
+    if event_id is None:
+        ids = F.concat_ws("/", "topic", "partition", "offset")
+    else:
+        paths = dict.fromkeys([event_id, event_id.replace(".", "']['")])
+        ids = F.coalesce(*(F.get_json_object(text, f"$['{path}']") for path in paths))
+    # A message without a value is a deletion mark, not an event.
+    events = messages.where(text.isNotNull()).select(ids.alias("event_id"), text.alias("value"))
+    return with_inputs(events, [address]), {"json": "value"}

@@ -1,0 +1,140 @@
+"""Where a stream writes the result of each micro-batch: Parquet folders, a Delta table or Kafka."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from pyspark.sql import Column, DataFrame, Observation, SparkSession
+from pyspark.sql import functions as F
+
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.output_kinds import CHECKPOINT
+from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.results import summarise, with_outcome, write_result
+from pubsub_cluster.pipeline.spark.features import require_connector
+from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in
+from pubsub_cluster.pipeline.storage.remote import ConnectPath
+from pubsub_cluster.pipeline.streaming.kafka import (
+    REJECTS_TOPIC_SUFFIX,
+    is_kafka,
+    parse_topics,
+    require_kafka,
+)
+from pubsub_cluster.pipeline.streaming.ownership import check_stream_outputs, claim, query_id
+
+Sink = Callable[[DataFrame, int, Location], dict[str, Any]]
+"""Takes a tallied result, batch id and checkpoint; returns `write_result`'s summary and ``events``."""
+
+
+def open_sink(
+    spark: SparkSession,
+    output: str | Path,
+    checkpoint: str | Path,
+    inputs: list[str | Path],
+    output_format: str,
+    kafka_options: Mapping[str, str],
+) -> Sink:
+    """Check an output and return its sink; raises `CallerError`."""
+    formats = ["parquet"] if is_kafka(output) else ["parquet", "delta"]
+    if output_format not in formats:
+        raise CallerError("the output cannot have this format", seen=output_format, limit=formats)
+    if is_kafka(output):
+        check_output(checkpoint, CHECKPOINT, inputs, spark)
+        return _kafka_sink(spark, str(output), inputs, kafka_options)
+    check_stream_outputs(output, checkpoint, inputs, spark)
+    _check_format(locate_table(output, spark), output_format)
+    if output_format == "delta":
+        require_connector(spark, "delta", "the delta-spark package for Spark {version}")
+        return partial(_append_to_delta, absolute(output))
+    return partial(_replace_folder, absolute(output))
+
+
+def _check_format(output: Location, output_format: str) -> None:
+    names = [] if isinstance(output, ConnectPath) else names_in(output)
+    is_foreign = (
+        "_delta_log" in names
+        if output_format == "parquet"
+        else any(name.startswith("batch_id=") for name in names)
+    )
+    # Readers of Spark's own file sink would not see files that its log does not list.
+    if is_foreign or "_spark_metadata" in names or "outcome=match" in names:
+        raise CallerError(
+            "the output holds another kind of table",
+            seen=str(output),
+            remedy="Nothing was written. Give a new output.",
+        )
+
+
+def _replace_folder(output: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
+    claim(locate_table(output, result.sparkSession), checkpoint)
+    seen = Observation()
+    summary = write_result(
+        result.observe(seen, _event_count()).where(~_is_tally()), f"{output}/batch_id={batch_id}"
+    )
+    return {**summary, **seen.get}
+
+
+def _append_to_delta(output: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
+    claim(locate_table(output, result.sparkSession), checkpoint)
+
+    def write(result: DataFrame) -> None:
+        rows = with_outcome(result.withColumn("batch_id", F.lit(batch_id).cast("long")))
+        # Delta ignores a transaction that it has already committed.
+        rows.write.save(output, "delta", "append", txnAppId=query_id(checkpoint), txnVersion=batch_id)
+
+    return _match_then(write, result)
+
+
+def _kafka_sink(
+    spark: SparkSession, address: str, inputs: list[str | Path], options: Mapping[str, str]
+) -> Sink:
+    servers, (topic, *others) = parse_topics(address)
+    if others:
+        raise CallerError("a stream writes to one topic", seen=address, remedy="Name only one.")
+    for source in map(parse_topics, filter(is_kafka, map(str, inputs))):
+        shares_broker = set(servers.split(",")) & set(source.servers.split(","))
+        if shares_broker and {topic, topic + REJECTS_TOPIC_SUFFIX} & set(source.names):
+            raise CallerError(
+                "the stream would read its own output", seen=address, remedy="Give another topic."
+            )
+    require_kafka(spark)
+    client = {name: value for name, value in options.items() if name.startswith("kafka.")}
+    return partial(_produce, topic, {**client, "kafka.bootstrap.servers": servers})
+
+
+def _produce(
+    topic: str, options: dict[str, str], result: DataFrame, batch_id: int, _: Location
+) -> dict[str, Any]:
+    def write(result: DataFrame) -> None:
+        match = F.to_json(F.struct(*result.columns, F.lit(batch_id).alias("batch_id")))
+        messages = result.select(
+            F.when(F.col("reject").isNull(), topic).otherwise(topic + REJECTS_TOPIC_SUFFIX).alias("topic"),
+            F.col("event_id").cast("string").alias("key"),
+            F.coalesce("reject", match).alias("value"),
+        )
+        messages.write.format("kafka").options(**options).save()
+
+    return _match_then(write, result)
+
+
+def _match_then(write: Callable[[DataFrame], None], tallied: DataFrame) -> dict[str, Any]:
+    """Compute a whole result once, before any of it is written."""
+    result = tallied.persist().where(~_is_tally())
+    try:
+        summary = {**summarise(result), **tallied.agg(_event_count()).collect()[0].asDict()}
+        write(result)
+    finally:
+        tallied.unpersist()
+    return summary
+
+
+def _is_tally() -> Column:
+    return F.col("event_id").isNull() & F.col("reject").isNull()
+
+
+def _event_count() -> Column:
+    return F.coalesce(F.sum(F.when(_is_tally(), F.col("handle"))), F.lit(0)).alias("events")

@@ -1,0 +1,25 @@
+"""Compiles a catalogue from stored changes, whose format does not depend on the release."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.subscription import ExpressionReader
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRows
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
+from pubsub_cluster.shm.files.change_groups import Change
+
+CAPACITY_ROWS_MIN = 1 << 24
+"""Generous because rows may have many literals and untouched pages cost no memory."""
+
+
+def recompile(groups: Iterable[list[Change]], row_count: int, schema: Schema) -> PackedCatalogue:
+    """Return the catalogue of `row_count` subscribe changes, sorted by handle."""
+    writer = CatalogueWriter.in_memory(max(row_count, CAPACITY_ROWS_MIN))
+    reader = ExpressionReader(schema)
+    for changes in groups:
+        _, _, handles, ids, owners, expressions, valid_from, valid_until, _ = zip(*changes, strict=True)
+        forms = list(map(reader.form_of, expressions))
+        writer.append_rows(NewRows(handles, ids, owners, forms, valid_from, valid_until))
+    return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)
