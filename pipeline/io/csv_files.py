@@ -113,6 +113,6 @@ def _survey(options: ReadOptions, batches: Iterable[pa.RecordBatch]) -> Iterator
             continue
         columns |= dict.fromkeys([*filter(None, dialect.columns), *file.partition])
         with contextlib.suppress(EventError):  # the job itself reports bad rows
-            next(read_csv(source), None)
+            list(itertools.islice(read_csv(source), 2))  # the second step reaches the end of a small file
     found = CsvSurvey(list(columns), list(map(str, notes[:NOTES_MAX])), bad)
     yield pa.RecordBatch.from_pydict({"one": [msgspec.json.encode(found)]})

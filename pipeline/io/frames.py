@@ -20,8 +20,8 @@ from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.io.bad_files import BadFile, cause_of, is_damage
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, Listing, literal
-from pubsub_cluster.pipeline.io.partitions import partition_types
 from pubsub_cluster.pipeline.io.positions import HELPER_PREFIX, with_positions
+from pubsub_cluster.readers.partitions import partition_types
 
 LINE = HELPER_PREFIX + "line"
 """The bytes of one line of an NDJSON or CSV file."""

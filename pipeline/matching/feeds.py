@@ -75,10 +75,19 @@ class EventInput(NamedTuple):
 
     @property
     def warnings(self) -> list[str]:
-        """The notes, and a line about attributes without a column."""
-        missing = self.without_column
-        line = f"{len(missing):,} attribute(s) of the subscriptions have no column: "
-        return [*self.notes, *([line + ", ".join(missing[:_NAMES_SHOWN_MAX])] if missing else [])]
+        """The notes, and lines about attributes that may not match as their subscribers expect."""
+        lists = {
+            "attribute(s) of the subscriptions have no column": self.without_column,
+            "time column(s) compare only with text unless declared as timestamps": self.needs.times_as_text(
+                self.columns or []
+            ),
+        }
+        lines = [
+            f"{len(names):,} {what}: {', '.join(names[:_NAMES_SHOWN_MAX])}"
+            for what, names in lists.items()
+            if names
+        ]
+        return [*self.notes, *lines]
 
     @property
     def without_column(self) -> list[str]:

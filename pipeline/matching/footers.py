@@ -13,7 +13,6 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing
-from pubsub_cluster.pipeline.io.partitions import partition_types, partition_value
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.slices import (
@@ -23,6 +22,7 @@ from pubsub_cluster.pipeline.matching.slices import (
     pack_tasks,
     raise_unless_damage,
 )
+from pubsub_cluster.readers.partitions import partition_types, partition_value
 
 _SPARK_KEY = b"org.apache.spark."
 _READ_DIFFERENTLY = ("binary", "large_binary", "duration", "extension")

@@ -89,7 +89,7 @@ class InputValidator(NamedTuple):
         given = self.options.get("sep", "")
         separator = STAND_IN_SEPARATOR if len(given) > 1 else given or self.csv.separator
         options = dataclasses.replace(self.csv, schema=self._raw_schema, separator=separator)
-        survey = survey_csv(frames, dataclasses.replace(options, text_columns=("*",)))
+        survey = survey_csv(frames, options)
         if survey.bad:
             frames, listing = self._frames(listing.without(survey.bad))
         table = CsvTable(survey.columns, options, self.options.get("nullValue"), given)

@@ -76,7 +76,7 @@ def _blocks(source: Source, batches: Iterable[Any]) -> Iterator[Block]:
     for batch in filter(len, batches):
         step = _rows_per_table(batch.get_total_buffer_size() // len(batch))
         for first in range(0, len(batch), step):
-            table = event_table(batch.slice(first, step), source.path)
+            table = event_table(batch.slice(first, step), source.path, source.options.schema)
             numbers = range(number, number + len(table))
             if is_flat(table):
                 yield source.block(numbers, [], has_line_numbers=False, table=table)

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import math
-import re
+import posixpath
 from typing import Any
-from urllib.parse import unquote
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.arrow_values import json_values
+from pubsub_cluster.readers.partitions import partition_of, partition_types, partition_value
 from pubsub_cluster.readers.source import encode_record
 
-_PARTITION = re.compile(r"(?:^|/)(\w+)=([^/]*)(?=/)")
-_NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 _BEYOND_FLOATS = 10**309
 _FLAT = (
     pa.types.is_integer,
@@ -28,16 +27,16 @@ _FLAT = (
 )
 
 
-def event_table(batch: Any, path: str) -> Any:
+def event_table(batch: Any, path: str, schema: Schema | None = None) -> Any:
     """Return a batch as a table, with NaN as null and a column for each ``name=value`` folder in `path`."""
     names = batch.schema.names
     if len(set(names)) < len(names):
         raise EventError("two columns have the same name", seen=names, remedy="Rename one of them.")
     columns = dict(zip(names, map(_column, batch.columns), strict=True))
-    for name, text in _PARTITION.findall(path):
-        if name not in columns and text != _NULL_PARTITION:
-            value = int(text) if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", text) else unquote(text)
-            columns[name] = pa.repeat(value, len(batch))
+    partition = partition_of(posixpath.dirname(f"/{path}"), "")
+    for name, kind in partition_types([partition], schema or EMPTY_SCHEMA).items():
+        if name not in columns and (text := partition.values[name]) is not None:
+            columns[name] = pa.repeat(partition_value(text, kind), len(batch))
     return pa.table(columns)
 
 

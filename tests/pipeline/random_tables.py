@@ -143,6 +143,16 @@ class RandomTable:
 
         for number in range(SUBSCRIPTIONS):
             yield atom() if number % 2 else {self._random.choice(["and", "or"]): [atom(), atom()]}
+        for name, _ in self._random.sample(used, 3):
+            top = next((column for column in self._shape.children if name.startswith(column)), name)
+            inner = f"`{name[len(top) + 1 :]}`" if name != top else "@"
+            for text in (
+                f"`{name}` IS JSON NULL",
+                f"`{top}` IS OBJECT",
+                f"`{top}`[1] IS PRESENT",
+                f"ALL `{top}` ({inner} EXISTS)",
+            ):
+                yield expression_to_json(parse_text(text))
         if seed % 2:
             yield expression_to_json(parse_text('ANY ATTRIBUTE CONTAINS "fog"'))
 

@@ -9,10 +9,9 @@ import pytest
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster import Attribute, Engine, Schema
+from pubsub_cluster import Attribute, Cluster, Engine, Schema
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing, listing_of, skipping_bad_files
-from pubsub_cluster.pipeline.io.partitions import partition_of, partition_types
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.match import needs_of
 from pubsub_cluster.pipeline.matching.documents import with_members
@@ -22,6 +21,7 @@ from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import assign_files
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
 from pubsub_cluster.protocol.batch.arrow_values import json_values
+from pubsub_cluster.readers.partitions import partition_of, partition_types
 from tests.pipeline.folders import write_folder
 from tests.pipeline.random_tables import RandomTable
 
@@ -59,6 +59,16 @@ def test_engine_and_direct_route_equal_the_naive_matcher(seed: int, tmp_path: Pa
     assert sorted(pairs) == lake.expected()
 
 
+@pytest.mark.cluster
+def test_a_cluster_equals_the_naive_matcher(tmp_data_dir: Path) -> None:
+    lake = RandomTable(1)
+    with Cluster(data_dir=tmp_data_dir, workers=1) as cluster, cluster.client() as client:
+        client.subscribe_many(lake.subscriptions)
+        replies = [client.publish(file.whole_table(), ids=True) for file in lake.files]
+    found = [reply.ids_of(at) for reply in replies for at in range(len(reply))]
+    assert sorted((at, name) for at, names in enumerate(found) for name in names) == lake.expected()
+
+
 def test_invalid_utf8_refuses_only_its_event() -> None:
     texts = pa.array([b"\xff", b"ok"]).view(pa.string())
     for column in (texts, pa.StructArray.from_arrays([texts], ["b"])):
@@ -80,6 +90,12 @@ def test_pruning_keeps_what_can_change_an_answer() -> None:
     assert needs.without_column(columns) == ["other", "user.age"]
     closed = Needs([], Schema(schema.attributes, closed=True), event_id="id", drop=["ratio"])
     assert [one.name for one in columns if not closed.keeps(one)] == ["id", "ratio"]
+
+
+def test_undeclared_times_beside_nested_columns_are_reported() -> None:
+    columns = [TableColumn("at", "timestamp", ("at",), False), TableColumn("tags", "array", ("tags",), False)]
+    assert Needs(["at", "tags"]).times_as_text(columns) == ["at"]
+    assert Needs(["at"]).times_as_text(columns) == []
 
 
 @pytest.mark.parametrize(

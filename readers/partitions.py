@@ -1,6 +1,6 @@
 """Hive partition columns: the ``name=value`` folders above a file.
 
-Their types are chosen here and handed to Spark, whose own guess turns the postcode 01234 into a number and
+Spark jobs use these types too, because Spark's own guess turns the postcode 01234 into a number and
 leaves booleans as text.
 """
 

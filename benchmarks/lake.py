@@ -1,0 +1,210 @@
+"""NESTED as partitioned Parquet and as NDJSON on Spark, against two bare engines; and growth with the input.
+
+    python -m pubsub_cluster.benchmarks.lake --work FOLDER [--events 600000] [--passes 3]
+
+Bare engines get Arrow tables or NDJSON from memory and discard their matches. Spark lists, reads and writes
+files. Every file has the same events under new ids, and every result is checked against a plain evaluator.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import functools
+import multiprocessing
+import statistics
+import sys
+import time
+import tracemalloc
+from collections.abc import Callable, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import numpy as np
+import orjson
+import psutil
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.peers.oracle import Oracle
+from pubsub_cluster.benchmarks.peers.rules import expression
+from pubsub_cluster.benchmarks.peers.workloads import nested
+from pubsub_cluster.pipeline.build.job import build
+from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+from pubsub_cluster.pipeline.match import match_files
+from pubsub_cluster.pipeline.matching.engine import PartsEngine
+from pubsub_cluster.pipeline.matching.slices import NESTED_EVENTS_ENCODED_MAX
+from pubsub_cluster.pipeline.results import write_result
+from pubsub_cluster.pipeline.spark.session import local_session
+from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_json
+from pubsub_cluster.shm.files.layout_folder import open_folder
+
+RULES, FILE_EVENTS, SMALL_FILE_EVENTS, SMALL_FILES = 100_000, 10_000, 20, 100
+CORES, SEED, PARTITIONS, BARE_FILES = 2, 1, 12, 10
+
+
+class Cost(NamedTuple):
+    """Seconds per event: elapsed, and CPU time of all processes."""
+
+    elapsed_s: float
+    cpu_s: float
+
+
+class Lake:
+    """The inputs, cached in a work folder, and the jobs on them."""
+
+    def __init__(self, session: Any, work: Path) -> None:
+        self._session, self._work, self._layout = session, work, work / "layout"
+        draw = nested(Random(SEED), RULES)
+        self._events = list(map(draw.event, range(FILE_EVENTS)))
+        oracle = Oracle(draw.rules)
+        self._expected = checksums.of_lists(oracle.match(orjson.dumps(event)) for event in self._events)
+        if not self._layout.exists():
+            rules = (
+                {"id": f"{at:06}", "expr": expression(rule).decode()} for at, rule in enumerate(draw.rules)
+            )
+            (work / "rules.ndjson").write_bytes(b"\n".join(map(orjson.dumps, rules)))
+            sample = session.read.parquet(str(self.folder("parquet", 1)))
+            build(
+                read_subscriptions(session, [str(work / "rules.ndjson")]),
+                self._layout,
+                events=sample,
+                parts=1,
+            )
+
+    def folder(self, form: str, files: int, rows: int = FILE_EVENTS) -> Path:
+        """Write files, unless they are there. Only Parquet is partitioned."""
+        done, part = self._work / f"{form}-{files}x{rows}", self._work / f"{form}-{files}x{rows}.part"
+        if done.exists():
+            return done
+        table, lines = pa.Table.from_pylist(self._events[:rows]), list(map(orjson.dumps, self._events[:rows]))
+        for number in range(files):
+            path = part / (f"month={number % PARTITIONS}" if form == "parquet" else "") / f"{number}.{form}"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            first = number * rows
+            if form == "parquet":
+                pq.write_table(table.append_column("event_id", pa.array(range(first, first + rows))), path)
+            else:
+                path.write_bytes(
+                    b"".join(b'{"event_id":%d,%s\n' % (at, one[1:]) for at, one in enumerate(lines, first))
+                )
+        return part.rename(done)
+
+    def job(self, form: str, files: int, rows: int = FILE_EVENTS, route: str = "auto") -> Cost:
+        """Match files into files."""
+        paths, output = [str(self.folder(form, files, rows))], self._work / "matches"
+        cost = _cost(
+            lambda: write_result(match_files(self._session, paths, self._layout, route=route), output),
+            files * rows,
+        )
+        table = pq.read_table(output / "outcome=match", columns=["event_id", "handle"])
+        found = checksums.of_pairs(table[0].cast("int64").to_numpy(), table[1].to_numpy() - 1, files * rows)
+        checksums.compare(form, found, np.tile(self._expected[:rows], files))
+        return cost
+
+    def bare(self, pool: ProcessPoolExecutor, form: str) -> Cost:
+        """Match one file's events repeatedly in the processes of `pool`."""
+        files = [next(self.folder(form, 1).rglob(f"*.{form}"))] * BARE_FILES
+        counts: list[int] = []
+        cost = _cost(
+            lambda: counts.extend(pool.map(functools.partial(_match_count, self._layout), files)),
+            BARE_FILES * FILE_EVENTS,
+        )
+        if set(counts) != {checksums.match_counts(self._expected).sum()}:
+            raise checksums.WrongAnswer(f"bare engines found {counts} matches")
+        return cost
+
+    def driver_memory(self, form: str, files: int, rows: int) -> str:
+        """Describe the peak of Python's allocations and the JVM's live heap for a planned job."""
+        paths = [str(self.folder(form, files, rows))]
+        tracemalloc.start()
+        planned = match_files(self._session, paths, self._layout)
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+        tracemalloc.stop()
+        runtime = self._session._jvm.Runtime.getRuntime()
+        runtime.gc()
+        heap_bytes = runtime.totalMemory() - runtime.freeMemory()
+        del planned
+        return f"Python {peak_bytes / 2**20:.1f} MiB, JVM {heap_bytes / 2**20:.0f} MiB"
+
+
+@functools.cache
+def _loaded(layout: Path, file: Path) -> tuple[PartsEngine, Callable[[Any], Any], list[Any]]:
+    engine = PartsEngine(open_folder(layout), (0,))
+    if file.suffix == ".ndjson":
+        return engine, payload_from_json, [file.read_bytes()]
+    return engine, payload_from_columns, pq.ParquetFile(file).read().to_batches(NESTED_EVENTS_ENCODED_MAX)
+
+
+def _match_count(layout: Path, file: Path) -> int:
+    engine, encode, batches = _loaded(layout, file)
+    return sum(len(engine.match(encode(batch), 0).event) for batch in batches)
+
+
+def _cpu_s() -> float:
+    total = 0.0
+    for process in (psutil.Process(), *psutil.Process().children(recursive=True)):
+        with contextlib.suppress(psutil.Error):
+            total += sum(process.cpu_times()[:4])
+    return total
+
+
+def _cost(run: Callable[[], object], events: int) -> Cost:
+    cpu_s, begin_s = _cpu_s(), time.perf_counter()
+    run()
+    return Cost((time.perf_counter() - begin_s) / events, (_cpu_s() - cpu_s) / events)
+
+
+def _report(title: str, pairs: Sequence[tuple[Cost, Cost]], factor: int = 1) -> None:
+    """Print the ratio of the first cost of each pair to the second."""
+    text = f"{title:<44}"
+    for at, clock in enumerate(("elapsed", "CPU")):
+        ratios = [factor * first[at] / second[at] for first, second in pairs]
+        text += f"{clock} {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})  "
+    first_us, second_us = (statistics.median(pair[at].cpu_s for pair in pairs) * 1e6 for at in (0, 1))
+    sys.stdout.write(f"{text}CPU us/event {first_us:.1f} / {second_us:.1f}\n")
+    sys.stdout.flush()
+
+
+def measure(lake: Lake, pool: ProcessPoolExecutor, form: str, files: int, passes: range) -> None:
+    """Print the figures of one format."""
+    lake.bare(pool, form)
+    lake.job(form, files // 10)
+    runs = [(lake.bare(pool, form), lake.job(form, files), lake.job(form, files // 10)) for _ in passes]
+    _report(f"{form}: share of bare engines", [(bare, large) for bare, large, _ in runs])
+    _report(f"{form}: time for ten times the rows", [(large, small) for _, large, small in runs], 10)
+    many, few = (form, 10 * SMALL_FILES, SMALL_FILE_EVENTS), (form, SMALL_FILES, SMALL_FILE_EVENTS)
+    _report(f"{form}: time for ten times the files", [(lake.job(*many), lake.job(*few)) for _ in passes], 10)
+    for size in (few, many, (form, files // 10, FILE_EVENTS), (form, files, FILE_EVENTS)):
+        sys.stdout.write(f"  driver, {size[1]:,} files of {size[2]:,} rows: {lake.driver_memory(*size)}\n")
+    if form == "parquet":
+        _report(
+            "parquet: Spark route, share of bare engines",
+            [(bare, lake.job(form, files, route="spark")) for bare, _, _ in runs],
+        )
+
+
+def main() -> int:
+    """Measure and print."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--work", type=Path, required=True, help="Folder for layout, events and matches.")
+    parser.add_argument("--events", type=int, default=600_000, help="A multiple of 100,000.")
+    parser.add_argument("--passes", type=int, default=3)
+    parser.add_argument("--format", choices=["parquet", "ndjson"], help="Only this one.")
+    options = parser.parse_args()
+    options.work.mkdir(parents=True, exist_ok=True)
+    with (
+        local_session(CORES) as session,
+        ProcessPoolExecutor(CORES, multiprocessing.get_context("spawn")) as pool,
+    ):
+        lake = Lake(session, options.work.absolute())
+        for form in [options.format] if options.format else ["parquet", "ndjson"]:
+            measure(lake, pool, form, options.events // FILE_EVENTS, range(options.passes))
+    return 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
