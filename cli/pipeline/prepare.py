@@ -178,7 +178,7 @@ def subscriptions(
 
         found = prepare_subscriptions(
             spark, paths, schema, output, form=form, owner=owner, replace=replace, overwrite=overwrite,
-            on_stage=stages.say,
+            on_stage=stages.say, on_warning=_print_warning,
         )  # fmt: skip
     _report_subscriptions(found, as_json, stages.seconds)
     if found.rejected or found.bad_files:
@@ -284,6 +284,10 @@ def _report_events(found: Any, as_json: bool, seconds: float) -> None:
         note(printable(f"Ignored undeclared columns: {', '.join(found.left_out)}"))
     if found.without_column:
         note(f"Attributes without a column: {', '.join(found.without_column)}")
+
+
+def _print_warning(summary: str) -> None:
+    note(printable(f"Warning: {summary}"))
 
 
 def _report_subscriptions(found: Any, as_json: bool, seconds: float) -> None:

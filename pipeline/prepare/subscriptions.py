@@ -19,6 +19,7 @@ from pyspark.sql import functions as F
 from pubsub_cluster.language.errors import CallerError, DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
@@ -29,6 +30,7 @@ from pubsub_cluster.language.subscription import (
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.timestamps import parse_timestamp
+from pubsub_cluster.language.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
@@ -49,9 +51,10 @@ PREPARED = [
     ("valid_until", pa.int64()), ("metadata", pa.string()),
 ]  # fmt: skip
 REFUSED = [("line", pa.string()), ("error", pa.string()), ("code", pa.string())]
-_ARROW = pa.schema([*PLACES, *PREPARED, *REFUSED])
+_WARNINGS = ("warnings", pa.string())  # JSON; only summarised, never written
+_ARROW = pa.schema([*PLACES, *PREPARED, *REFUSED, _WARNINGS])
 _SPARK_TYPES = {pa.string(): "string", pa.int64(): "long"}
-_SPARK = ", ".join(f"{name} {_SPARK_TYPES[kind]}" for name, kind in [*PLACES, *PREPARED, *REFUSED])
+_SPARK = ", ".join(f"{name} {_SPARK_TYPES[kind]}" for name, kind in [*PLACES, *PREPARED, *REFUSED, _WARNINGS])
 REJECTS = ("file", "row", "line", "error", "code")
 
 # File, row number, text to show if the row is rejected, and a function that parses it.
@@ -98,6 +101,7 @@ class SubscriptionPreparer:
         self._limits = limits
         self._owner = owner
         self._expressions = ExpressionReader(schema, limits)
+        self._linter = Linter(schema)
 
     def prepared(self, item: dict[str, Any], place: str) -> dict[str, Any]:
         """Return a subscription as a row of `PREPARED`.
@@ -120,10 +124,12 @@ class SubscriptionPreparer:
         valid_from, valid_until = window_given(item.get("valid_from"), item.get("valid_until"))
         metadata = encode_metadata(item.get("metadata"), self._limits)
         body = expression_to_json(self._tree(item["expr"]))
-        self._expressions.normalised(body)
+        form = self._expressions.normalised(body)
+        found = self._linter.check(form, msgspec.json.encode(item["expr"]), valid_from, valid_until)
         return {
             "id": name, "owner": owner, "expr": msgspec.json.encode(body).decode(), "valid_from": valid_from,
             "valid_until": valid_until, "metadata": None if metadata is None else metadata.decode(),
+            **({"warnings": msgspec.json.encode(found).decode()} if found else {}),
         }  # fmt: skip
 
     def _tree(self, given: Any) -> Expression:
@@ -226,6 +232,23 @@ def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
     return table.select(*known, FILE, ROW)
 
 
+def _warning_summaries(outcome: DataFrame) -> list[str]:
+    """Return the first finding of each kind, with the number of such findings."""
+    found = outcome.select(
+        FILE, ROW, F.explode(F.from_json("warnings", "array<array<string>>")).alias("pair")
+    )
+    first = F.min(F.struct(FILE, ROW, F.col("pair")[1].alias("message")))
+    kinds = found.groupBy(F.col("pair")[0]).agg(F.count(F.lit(1)), first).collect()
+    return [
+        f"{file}:{row}: {text} ({count:,} in all) [{code}]"
+        for code, count, (file, row, text) in sorted(kinds)
+    ]
+
+
+def _warn(summary: str) -> None:
+    warn(summary, SubscriptionWarning)
+
+
 def prepare_subscriptions(
     spark: SparkSession,
     paths: Sequence[str],
@@ -239,6 +262,7 @@ def prepare_subscriptions(
     overwrite: bool = False,
     inputs_in_result: bool = False,
     on_stage: Callable[[str], None] = lambda _: None,
+    on_warning: Callable[[str], None] = _warn,
 ) -> PreparedSubscriptions:
     """Read subscription files and write valid and rejected subscriptions separately.
 
@@ -263,6 +287,8 @@ def prepare_subscriptions(
         The caller generated the files as a part of this result, so they may lie in `output`.
     on_stage : callable
         Called with the name of each stage.
+    on_warning : callable
+        Called once for each kind of likely mistake. The default issues a `SubscriptionWarning`.
 
     Raises
     ------
@@ -294,7 +320,10 @@ def prepare_subscriptions(
         outcome = reject_duplicates(validated, replace).persist()
         seen = Observation()
         rejected = F.count_if(F.col("error").isNotNull()).alias("rejected")
-        accepted = outcome.observe(seen, F.count(F.lit(1)).alias("read"), rejected).filter("error is null")
+        warned = F.count("warnings").alias("warned")
+        accepted = outcome.observe(seen, F.count(F.lit(1)).alias("read"), rejected, warned).filter(
+            "error is null"
+        )
         how, mode = mode, "overwrite"
         try:
             write_parquet(accepted.select([name for name, _ in PREPARED]), subscriptions, how)
@@ -313,7 +342,10 @@ def prepare_subscriptions(
         F.col(FILE).alias("file"), F.col(ROW).alias("row"), "line", "error", "code"
     )
     write_parquet(refused.unionByName(unreadable), rejects, "overwrite")
+    summaries = _warning_summaries(outcome) if counts["warned"] else []
     outcome.unpersist()
+    for summary in summaries:
+        on_warning(summary)
     codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
         subscriptions, rejects, len(listing.files), counts["read"], counts["read"] - counts["rejected"],
