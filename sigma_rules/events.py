@@ -47,7 +47,19 @@ class Normaliser:
     def __init__(self, aliases: Iterable[Alias] | None = None, fields: Collection[str] | None = None) -> None:
         found = default_logsources().aliases if aliases is None else aliases
         self.aliases = tuple(alias for alias in found if fields is None or alias.name in fields)
+        self._by_source: dict[str, list[tuple[int, Alias]]] = {}
+        for rank, alias in enumerate(self.aliases):
+            self._by_source.setdefault(alias.source, []).append((rank, alias))
         self.references = partial_references(fields or ())
+
+    def aliases_of(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields that aliases add to a flat event whose values are texts or normalised lists."""
+        ranked = sorted(each for name in self._by_source.keys() & values for each in self._by_source[name])
+        return {
+            alias.name: values[alias.source]
+            for _, alias in reversed(ranked)
+            if alias.name not in values and _meets(values, alias.where)
+        }
 
     def normalise(self, event: Mapping[str, Any]) -> NormalEvent:
         """Return the normalised form of one event.
@@ -68,12 +80,7 @@ class Normaliser:
                 values.setdefault(name, []).append(value)
             elif value is not None:
                 _flatten(values, name, value)
-        given = {
-            alias.name: values[alias.source]
-            for alias in reversed(self.aliases)
-            if alias.source in values and alias.name not in values and _meets(values, alias.where)
-        }
-        values.update(given)
+        values.update(self.aliases_of(values))
         for test in self.references:
             if test.holds(values.get(test.field, ()), values.get(test.other, ())):
                 values[test.name] = [""]
@@ -149,18 +156,17 @@ def _joined(path: tuple[Any, ...]) -> str:
     return ".".join(path)
 
 
-def _meets(values: _Values, where: Where) -> bool:
+def _meets(values: Mapping[str, Any], where: Where) -> bool:
     """Whether an event's values meet a table's condition, as `logsources.where_tests` says it."""
     for name, wanted in where.items():
-        texts = {fold(value) for value in values.get(name, ()) if isinstance(value, str)}
-        numbers = {value for value in values.get(name, ()) if isinstance(value, float)}
+        if name not in values:
+            if not any(each is False for each in wanted):
+                return False
+            continue
+        found = [values[name]] if type(values[name]) is str else values[name]
+        texts = {fold(value) for value in found if isinstance(value, str)}
         if not any(
-            (name in values) is each
-            if type(each) is bool
-            else fold(each) in texts
-            if isinstance(each, str)
-            else str(each) in texts or each in numbers
-            for each in wanted
+            each if type(each) is bool else fold(str(each)) in texts or each in found for each in wanted
         ):
             return False
     return True

@@ -6,6 +6,7 @@ import gc
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 from itertools import groupby
 
 from pubsub_cluster.cli.common import note
@@ -23,13 +24,14 @@ from pubsub_cluster.sigma_rules.detection.detector import Detector, Event, Match
 from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
 from pubsub_cluster.sigma_rules.detection.report import Totals
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook
-from pubsub_cluster.sigma_rules.detection.warm_up import WarmUpMatcher
+from pubsub_cluster.sigma_rules.detection.warm_up import WarmUpMatcher, match_parts
 from pubsub_cluster.sigma_rules.logsources import LogSources
 from pubsub_cluster.system.memory import release_code_pages, release_memory
 
 BAD_LINES_SHOWN_MAX = 20
 SMALL_INPUT_BYTES_MAX = 4 << 20
-"""For more input than this, the rules are indexed before the first event."""
+"""For more input than this, the Windows rules are indexed before the first event."""
+DECODED_EVENTS_MAX = 5_000
 COMPILER = "libllvmlite"
 """Library whose pages can be released once the kernels are loaded."""
 _UNKNOWN_ADVICE = "Name the log source with --logsource, or rename the fields with --map."
@@ -64,15 +66,28 @@ class MatchRun:
         self._form = book.form(renamed, table)
         self._size_bytes = self.reader.size_bytes()
         self._name_of_path: dict[str, str] = {}
+        is_small = book.is_sigma and (self._size_bytes or 0) <= SMALL_INPUT_BYTES_MAX
         matcher: Matcher
         if book.is_sigma:
             expressions = [*book.expressions, *probes(table, (rule.logsource for rule in book.rules))]
-            matcher = warm_up = WarmUpMatcher(expressions, _indexed)
-            if (self._size_bytes or 0) > SMALL_INPUT_BYTES_MAX:
-                warm_up.build_index()
+            # The keywords of other logs would slow down the search in every Windows event.
+            others = dict(enumerate(expressions))
+            windows = {
+                i: others.pop(i) for i, rule in enumerate(book.rules) if rule.logsource.product == "windows"
+            }
+            parts = [WarmUpMatcher(part, _indexed) for part in (windows, others) if part]
+            matcher = partial(match_parts, parts)
+            if not is_small:
+                parts[0].build_index()
         else:
             matcher, expressions = _indexed(book), book.expressions
-        self.detector = Detector(expressions, matcher, self.reader.bad, self._form)
+        self.detector = Detector(
+            expressions,
+            matcher,
+            self.reader.bad,
+            self._form,
+            decoded_max=DECODED_EVENTS_MAX if is_small else 0,
+        )
 
     def read(self, printer: DetectionPrinter | None) -> None:
         """Match all events of all files."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from pubsub_cluster.readers.logs.windows import Event, as_list, merged
+from pubsub_cluster.readers.logs.windows import Event, as_list, as_object, merged
 
 _HEADER = {
     "Channel": ("winlog.channel",),
@@ -44,7 +44,6 @@ _SYSMON = {
     "DestinationPort": "destination.port",
     "DestinationHostname": "destination.domain",
     "QueryName": "dns.question.name",
-    "QueryResults": "dns.answers.data",
     "RuleName": "rule.name",
 }
 _LOADED = {"ImageLoaded": "file.path", "OriginalFileName": "file.pe.original_file_name"}
@@ -111,6 +110,8 @@ def _sysmon_fields(ecs: Event, event_id: str) -> Event:
         fields["User"] = f"{ecs['user.domain']}\\{ecs['user.name']}"
     if initiated := _DIRECTIONS.get(str(ecs.get("network.direction"))):
         fields["Initiated"] = initiated
+    if answers := as_list(ecs.get("dns.answers")):
+        fields["QueryResults"] = "".join(f"{as_object(each).get('data', '')};" for each in answers)
     hashes = [
         f"{path.rpartition('.')[2]}={value}".upper()
         for path, value in ecs.items()

@@ -9,9 +9,10 @@ keeps line order. Attributes that no candidate rule reads are not validated.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from hashlib import blake2b
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -30,7 +31,9 @@ from pubsub_cluster.sigma_rules.detection.projection import (
     text_of,
 )
 from pubsub_cluster.sigma_rules.events import Normaliser, foreign_names, with_sigma_names
-from pubsub_cluster.workers.events.line_projector import LineProjector
+
+if TYPE_CHECKING:
+    from pubsub_cluster.workers.events.line_projector import LineProjector
 
 REMEMBERED_MAX = 1 << 17
 """Cached projections per cache generation."""
@@ -226,12 +229,7 @@ class EventForm:
                 found[name] = str(value)
             elif value is not None:
                 return dict(self._normaliser.normalise(event))
-        for alias in self._normaliser.aliases:
-            if alias.source in event and alias.name not in found:
-                if alias.where or event[alias.source] is None:
-                    return dict(self._normaliser.normalise(event))
-                found[alias.name] = found[alias.source]
-        return found
+        return found | self._normaliser.aliases_of(found)
 
     def values(self, event: Mapping[str, Any]) -> Values:
         """Return the canonical values of a flat event, or of a part of one."""
@@ -274,6 +272,8 @@ class Detector:
         Prepares events for the rules.
     limits : Limits
         The engine's limits.
+    decoded_max : int
+        Events to decode in Python before loading the kernels, which takes longer than a small log.
     """
 
     def __init__(
@@ -283,6 +283,7 @@ class Detector:
         on_bad: OnBad,
         form: EventForm,
         limits: Limits = DEFAULT_LIMITS,
+        decoded_max: int = 0,
     ) -> None:
         self.tally = LineCounts()
         self.takes_tables = form.takes_tables
@@ -293,9 +294,8 @@ class Detector:
         self._projection = Projection(expressions, form.values, form.sources())
         special = form.special_names(self._projection.fields)
         self._roots = self._projection.roots.union(special, *map(roots_of, special))
-        self._projector = LineProjector(
-            self._projection.gate_attributes, self._projection.fields, special, self._source_of, limits
-        )
+        self._special = special
+        self._decoded_max = decoded_max
         self._match = match
         self._on_bad = on_bad
         self._form = form
@@ -303,6 +303,13 @@ class Detector:
         self._newer: dict[bytes, tuple[int, ...]] = {}
         self._older: dict[bytes, tuple[int, ...]] = {}
         self._lists: dict[tuple[int, ...], tuple[int, ...]] = {}
+
+    @cached_property
+    def _projector(self) -> LineProjector[SourceClass]:
+        from pubsub_cluster.workers.events.line_projector import LineProjector  # imports Numba
+
+        gates, fields = self._projection.gate_attributes, self._projection.fields
+        return LineProjector(gates, fields, self._special, self._source_of, self._limits)
 
     def matches_of(self, block: Block) -> Iterator[LineMatch]:
         """Return the lines of a block that some rule holds on, in order; every line is looked at."""
@@ -338,7 +345,11 @@ class Detector:
 
     def _projected_matches(self, block: Block) -> Iterator[LineMatch]:
         lines = list(block.lines)
-        sources, bounds, text = self._projector.project(lines)
+        use_kernels = self.tally.event_count + len(lines) > self._decoded_max
+        if use_kernels:
+            sources, bounds, text = self._projector.project(lines)
+        else:
+            sources, bounds, text = [None] * len(lines), [0] * (len(lines) + 1), b""
         keys: list[bytes | PubSubError | None] = [None] * len(lines)
         unusual: dict[int, _DecodedLine] = {}
         for i in [i for i, source in enumerate(sources) if source is None]:
@@ -351,7 +362,7 @@ class Detector:
                 self.tally.blank_count += 1
             else:
                 unusual[i], sources[i], lines[i] = read, read.source, read.text
-        whole = lines_to_take_whole(lines, sources)
+        whole = lines_to_take_whole(lines, sources, use_kernels)
         fresh: dict[bytes, Event] = {}
         found: dict[bytes, tuple[int, ...]] = {}
         for i, (source, span) in enumerate(zip(sources, pairwise(bounds), strict=True)):

@@ -14,8 +14,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import repeat
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
@@ -31,7 +32,9 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
-from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LinePrefilter
+
+if TYPE_CHECKING:
+    from pubsub_cluster.workers.events.line_prefilter import LinePrefilter
 
 GATE_ATTRIBUTES_MAX = 3
 GATE_SHARE_MIN = 0.1
@@ -48,16 +51,21 @@ class AnyAttributeFilter:
 
     def __init__(self, atoms: Sequence[Atom]) -> None:
         self._test = compile_line_filter(atoms)
-        literals = line_literals(atoms)
-        is_useful = literals and min(map(len, literals)) >= LITERAL_BYTES_MIN
-        self._prefilter = LinePrefilter(literals) if literals and is_useful else None
+        self._atoms = atoms
         self._is_empty = not atoms
 
-    def passing(self, lines: Sequence[bytes]) -> list[bool]:
+    @cached_property
+    def _prefilter(self) -> LinePrefilter | None:
+        from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LinePrefilter
+
+        literals = line_literals(self._atoms)
+        return LinePrefilter(literals) if literals and min(map(len, literals)) >= LITERAL_BYTES_MIN else None
+
+    def passing(self, lines: Sequence[bytes], use_kernels: bool = True) -> list[bool]:
         """Return for each line whether one may hold."""
         if self._is_empty or self._test is None:
             return [not self._is_empty] * len(lines)
-        passing = repeat(True) if self._prefilter is None else self._prefilter.passing(lines)
+        passing = self._prefilter.passing(lines) if use_kernels and self._prefilter else repeat(True)
         return [passes and self._test(line) for line, passes in zip(lines, passing, strict=False)]
 
 
@@ -168,7 +176,9 @@ class Projection:
         return found
 
 
-def lines_to_take_whole(lines: Sequence[bytes], sources: Sequence[SourceClass | None]) -> set[int]:
+def lines_to_take_whole(
+    lines: Sequence[bytes], sources: Sequence[SourceClass | None], use_kernels: bool = True
+) -> set[int]:
     """Return the indices of lines that a candidate's ANY ATTRIBUTE predicate may match."""
     by_test: dict[AnyAttributeFilter, list[int]] = {}
     for i, source in enumerate(sources):
@@ -176,7 +186,7 @@ def lines_to_take_whole(lines: Sequence[bytes], sources: Sequence[SourceClass | 
             by_test.setdefault(source.anywhere, []).append(i)
     whole: set[int] = set()
     for test, numbers in by_test.items():
-        passing = test.passing([lines[i] for i in numbers])
+        passing = test.passing([lines[i] for i in numbers], use_kernels)
         whole.update(i for i, passes in zip(numbers, passing, strict=True) if passes)
     return whole
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
-from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
@@ -116,9 +116,14 @@ class RuleBook:
         """
         if not self.is_sigma:
             return EventForm(None, renamed, schema=self.schema)
-        from pubsub_cluster.sigma_rules.detection.projection import attributes_of
+        from pubsub_cluster.sigma_rules.detection.projection import atoms_of
 
-        read = {name for each in self.expressions for name in attributes_of(each) if name is not None}
+        read = {
+            name
+            for atom in atoms_of(And(tuple(self.expressions)))
+            for name in (atom.attribute, atom.other)
+            if name
+        }
         table = logsources or default_logsources()
         read.update(*table.where.values(), *(each for some in table.alternatives.values() for each in some))
         return EventForm(Normaliser(table.aliases, read), renamed)
@@ -132,13 +137,14 @@ class RuleBook:
     def at_least(self, level: str) -> RuleBook:
         """Return the book without the rules below a level; a rule without a level is below all."""
         wanted = LEVELS[: LEVELS.index(level) + 1]
-        return self._of([i for i, rule in enumerate(self.rules) if rule.level in wanted])
+        return self.only([i for i, rule in enumerate(self.rules) if rule.level in wanted])
 
     def valid_at(self, now_us: int) -> RuleBook:
         """Return the book without the rules that are not valid at a time, microseconds since the epoch."""
-        return self._of([i for i, rule in enumerate(self.rules) if rule.is_valid_at(now_us)])
+        return self.only([i for i, rule in enumerate(self.rules) if rule.is_valid_at(now_us)])
 
-    def _of(self, kept: list[int]) -> RuleBook:
+    def only(self, kept: list[int]) -> RuleBook:
+        """Return the book with the rules at some positions."""
         return RuleBook(
             [self.rules[i] for i in kept],
             [self.expressions[i] for i in kept],

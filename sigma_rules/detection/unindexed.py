@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache
+from typing import Any
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
@@ -33,6 +34,11 @@ class UnindexedRules:
         self._groups_of = lru_cache(CLASSES_MAX)(
             lambda key: [each for test, each in groups if test(dict(key))]
         )
+
+    def may_hold(self, event: Mapping[str, Any]) -> bool:
+        """Return False if the channel and event id of a normalised event exclude every rule."""
+        key = tuple((name, (event[name],)) for name in _GATE_NAMES if name in event)
+        return any(type(value) is not str for _, (value,) in key) or bool(self._groups_of(key))
 
     def holding(self, values: Values) -> list[int]:
         """Return the positions of the rules that hold on a normalised event."""

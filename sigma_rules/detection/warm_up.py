@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from pubsub_cluster.language.errors import EventError, PubSubError
 from pubsub_cluster.language.events import EventReader
@@ -22,29 +22,29 @@ class WarmUpMatcher:
 
     Parameters
     ----------
-    expressions : sequence of Expression
-        Valid ones, over events without a schema.
+    expressions : mapping of int to Expression
+        Valid ones by position, over events without a schema.
     indexed : callable
         Loads a book into an engine. Rules that the engine refuses stay with the naive matcher.
     """
 
-    def __init__(self, expressions: Sequence[Expression], indexed: Callable[[RuleBook], Matcher]) -> None:
+    def __init__(self, expressions: Mapping[int, Expression], indexed: Callable[[RuleBook], Matcher]) -> None:
         self._expressions = expressions
         self._indexed = indexed
         self._left_s = max(INTERPRETED_S_MIN, INTERPRETED_S_PER_RULE * len(expressions))
         self._reader = EventReader()
-        self._unindexed = UnindexedRules(dict(enumerate(expressions)))
+        self._unindexed = UnindexedRules(expressions)
+        self.may_hold = self._unindexed.may_hold
         self._engine: Matcher | None = None
         self._positions: list[int] = []
 
     def build_index(self) -> Matcher:
         """Switch to the engine now."""
-        everything = range(len(self._expressions))
-        rules = [BookRule(str(position), "", "", (), "") for position in everything]
-        book = RuleBook(rules, list(self._expressions), [], [], True)
+        rules = [BookRule(str(position), "", "", (), "") for position in self._expressions]
+        book = RuleBook(rules, list(self._expressions.values()), [], [], True)
         self._engine = self._indexed(book)
         self._positions = [int(rule.id) for rule in book.rules]
-        refused = set(everything).difference(self._positions)
+        refused = set(self._expressions).difference(self._positions)
         self._unindexed = UnindexedRules({position: self._expressions[position] for position in refused})
         return self._engine
 
@@ -53,12 +53,11 @@ class WarmUpMatcher:
         if self._engine is None and (answer := self._interpreted(events)) is not None:
             return answer
         answer = (self._engine or self.build_index())(events)
-        if len(self._positions) == len(self._expressions):
-            return answer
         matches = [[self._positions[rule] for rule in rules] for rules in answer.matches]
-        for i, event in enumerate(events):
-            if i not in answer.refused:
-                matches[i] += self._holding(event)
+        if len(self._positions) < len(self._expressions):
+            for i, event in enumerate(events):
+                if i not in answer.refused:
+                    matches[i] += self._holding(event)
         return Answer(matches, answer.refused)
 
     def _interpreted(self, events: list[Event]) -> Answer | None:
@@ -78,3 +77,16 @@ class WarmUpMatcher:
 
     def _holding(self, event: Event) -> list[int]:
         return self._unindexed.holding(self._reader.flatten(event))
+
+
+def match_parts(parts: Sequence[WarmUpMatcher], events: list[Event]) -> Answer:
+    """Give each part of the rules the events that it may hold on. A part without any is never indexed."""
+    matches: list[list[int]] = [[] for _ in events]
+    refused: dict[int, PubSubError] = {}
+    for part in parts:
+        if picked := [i for i, event in enumerate(events) if part.may_hold(event)]:
+            answer = part([events[i] for i in picked])
+            refused |= {picked[i]: error for i, error in answer.refused.items()}
+            for i, positions in zip(picked, answer.matches, strict=True):
+                matches[i] += positions
+    return Answer(matches, refused)

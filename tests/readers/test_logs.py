@@ -77,6 +77,7 @@ def test_damaged_evtx_is_reported() -> None:
     ("event_id", "ecs", "fields"),
     [
         (7, {"file.path": "a", "file.hash.md5": "ab"}, {"ImageLoaded": "a", "Hashes": "MD5=AB"}),
+        (22, {"dns": {"answers": [{"data": "a"}, {"data": "b"}]}}, {"QueryResults": "a;b;"}),
         (10, {"process": {"executable": "a"}}, {"SourceImage": "a", "Image": None}),
         (13, {"registry.data": {"type": "SZ_DWORD", "strings": ["1"]}}, {"Details": "DWORD (0x00000001)"}),
         (

@@ -33,6 +33,12 @@ def in_logs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(LOGS)
 
 
+@pytest.fixture(params=["python", "kernels"])
+def both_decoders(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "kernels":
+        monkeypatch.setattr("pubsub_cluster.cli.rules.match_run.DECODED_EVENTS_MAX", 0)
+
+
 def run(arguments: str, stdin: str | bytes | None = None, command: str = "match") -> Result:
     return CliRunner().invoke(
         cli, [command, *shlex.split(arguments)], input=stdin, color=True, catch_exceptions=False
@@ -71,6 +77,8 @@ def test_the_index_gives_the_same_detections_and_counts(monkeypatch: pytest.Monk
     arguments = "--rules rules --json windows other"
     interpreted = run(arguments)
     monkeypatch.setattr("pubsub_cluster.cli.rules.match_run.SMALL_INPUT_BYTES_MAX", 0)
+    for name in ("INTERPRETED_S_MIN", "INTERPRETED_S_PER_RULE"):
+        monkeypatch.setattr(f"pubsub_cluster.sigma_rules.detection.warm_up.{name}", -1)
     indexed = run(arguments)
     assert indexed.stdout == interpreted.stdout
     assert indexed.stdout.count("\n") == 5 * len(EXPORTS) + len(OTHERS)
@@ -117,6 +125,7 @@ def test_an_unchecked_log_does_not_look_clean(arguments: str, message: str) -> N
     assert "No rule matched" not in result.stdout
 
 
+@pytest.mark.usefixtures("both_decoders")
 def test_unrecognised_events_are_counted_by_file(tmp_path: Path) -> None:
     mixed = run(f"{WINDOWS} -", Path("one.ndjson").read_text() + '{"a": 1}\n{"a": 1}\n')
     assert mixed.exit_code == 0 and "2 of 3 events" in mixed.stderr
@@ -147,6 +156,7 @@ def test_unrecognised_events_are_counted_by_file(tmp_path: Path) -> None:
         ("v2/fieldref-startswith.yml v2/events.ndjson", [1, 3]),
     ],
 )
+@pytest.mark.usefixtures("both_decoders")
 def test_rules_and_fields(arguments: str, lines: list[int]) -> None:
     assert found(f"--rules {arguments}") == lines
 
@@ -207,6 +217,7 @@ def test_a_log_source_that_cannot_be_detected(tmp_path: Path) -> None:
     assert "Similar: cisco/aaa" in run(f"{arguments} --logsource cisco").stderr
 
 
+@pytest.mark.usefixtures("both_decoders")
 def test_mappings_strip_prefixes_and_report_no_effect() -> None:
     event = json.dumps({"own": json.loads(Path("one.ndjson").read_text())})
     result = run(f"{WINDOWS} --map own.*=* --map absent=Image -", event)
@@ -214,6 +225,7 @@ def test_mappings_strip_prefixes_and_report_no_effect() -> None:
     assert "absent=Image" in result.stderr and "own.*" not in result.stderr
 
 
+@pytest.mark.usefixtures("both_decoders")
 def test_a_keyword_is_found_in_escaped_xml(tmp_path: Path) -> None:
     text = Path("windows/splunk.json").read_text().replace("Available", escape("left&&right"))
     assert found(f"{rule(tmp_path, ['left&&right'], product='windows')} -", stdin=text) == [5]

@@ -22,9 +22,9 @@ def test_answers_survive_the_switch(refuses: bool) -> None:
             book.without(0, LimitError("too large"))
         return EngineMatcher(Engine(), book)
 
-    matcher = WarmUpMatcher([parse_text(text) for text in ("a = 1", "a > 0 AND b = 2 AND c = 3")], indexed)
+    matcher = WarmUpMatcher({0: parse_text("a = 1"), 7: parse_text("a > 0 AND b = 2 AND c = 3")}, indexed)
     events = [{"a": 1, "b": 2, "c": 3}, {"a": 2, "b": 2, "c": 3}, {"a": 2, "b": 2}]
     for left_s, built_count in ((1e9, 0), (-1.0, 1), (-1.0, 1)):
         matcher._left_s = left_s
-        assert list(map(sorted, matcher(events).matches)) == [[0, 1], [1], []]
+        assert list(map(sorted, matcher(events).matches)) == [[0, 7], [7], []]
         assert len(books) == built_count
