@@ -8,6 +8,7 @@ NaN and infinities into ``null``, which is valid only outside expressions, so an
 from __future__ import annotations
 
 import enum
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
@@ -16,8 +17,10 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.errors import (
     CallerError,
+    ExpressionError,
     LimitError,
     ProtocolError,
     PubSubError,
@@ -116,12 +119,23 @@ def expression_json(expression: Any) -> bytes:
         else:
             if isinstance(expression, str) or b"null" not in data:
                 return data
+    if dialect_of(expression):  # null is a value in a pattern, but NaN must not become one
+        try:
+            return json.dumps(expression, allow_nan=False, default=_decoded_fragment).encode()
+        except (TypeError, ValueError, RecursionError) as error:
+            raise ExpressionError("the filter cannot be encoded as JSON", seen=str(error)) from None
     # Imported here: most clients send text and JSON, and the import costs more than the rest of this module.
     from pubsub_cluster.language.syntax.json_form import expression_to_json
     from pubsub_cluster.language.syntax.python_form import to_expression
 
     # Not orjson: it stops at 254 levels, and a connective takes two.
     return msgspec.json.encode(expression_to_json(to_expression(expression)))
+
+
+def _decoded_fragment(value: Any) -> Any:
+    if not isinstance(value, orjson.Fragment):
+        raise TypeError(f"it contains a value of type {type(value).__name__}")
+    return json.loads(orjson.dumps(value))
 
 
 def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) -> bytes:
@@ -137,14 +151,15 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     """
     if not isinstance(item, Mapping):
         raise ProtocolError("an item is not a mapping", seen=item, remedy='Give {"expr": ..., "id": ...}.')
-    check_field_names("an item", item.keys(), fields)
     body = dict(item)
+    dialect = body.pop("dialect", None)
+    check_field_names("an item", body.keys(), fields)
     for name in ("valid_from", "valid_until"):
         if name in body:
             body[name] = validity_us(name, body[name])
         if isinstance(body.get(name), float):  # JSON says null for a NaN, and that is unbounded
             raise WindowError(f"{name} is not an integer of microseconds since the epoch", seen=body[name])
-    body["expr"] = orjson.Fragment(expression_json(body["expr"]))
+    body["expr"] = orjson.Fragment(expression_json(in_dialect(body["expr"], dialect)))
     try:
         data = orjson.dumps(body)
     except orjson.JSONEncodeError as error:

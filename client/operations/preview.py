@@ -9,6 +9,7 @@ from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.batches.splitting import split_batch
 from pubsub_cluster.client.changes import expression_json
 from pubsub_cluster.client.session import Session
+from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Payload
@@ -24,7 +25,13 @@ class PreviewCalls:
     _session: Session
 
     async def preview(
-        self, expression: Any, events: Batch = None, *, examples: int = 3, time_limit_s: float = 5.0
+        self,
+        expression: Any,
+        events: Batch = None,
+        *,
+        dialect: str | None = None,
+        examples: int = 3,
+        time_limit_s: float = 5.0,
     ) -> Preview:
         """Report how a subscription would behave, without subscribing or publishing anything.
 
@@ -33,6 +40,8 @@ class PreviewCalls:
         expression : str, dict, Expression or Condition
         events : optional
             Anything that `publish` takes. The default is a sample of recently published events.
+        dialect : str, optional
+            As for `subscribe`.
         examples : int
             Maximum matching events to return.
         time_limit_s : float
@@ -43,7 +52,7 @@ class PreviewCalls:
         ExpressionError, DomainError, LimitError
             The expression is invalid.
         """
-        written = expression_json(expression)
+        written = expression_json(in_dialect(expression, dialect))
         schema, limits, sample = await self.sample()
 
         def work() -> Preview:

@@ -14,6 +14,7 @@ Shapes::
     {"attr": "a", "op": "is present"}
     {"op": ">", "left": {"*": [{"$attr": "a"}, {"$number": "b"}]}, "right": 5}
     {"op": "within", "point": ["lat", "lon"], "meters": 5000, "lat": 52.5, "lon": 13.4}    or "attr"
+    {"dialect": "sql", "filter": "a LIKE 'x%'"}                          only as the whole expression
 
 A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``{"$float": "-Infinity"}``,
 ``{"$int": "9007199254740993"}``, ``{"$str": [["ab", 3]]}`` (repeated pieces), and in place of a list
@@ -114,6 +115,10 @@ def expression_from_json(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expressio
     LimitError
         Too many nodes, nested too deep, or a name or string too long.
     """
+    if type(obj) is dict and "dialect" in obj:
+        from pubsub_cluster.language.dialects.translate import translate
+
+        return translate(obj, limits)
     return _Reader(limits).node(obj, 0)
 
 
@@ -357,6 +362,7 @@ class _Reader:
 
 _SHAPES: Final = (
     'Shapes: {"and": [...]}, {"or": [...]}, {"not": x}, {"attr": name, "op": operator, "value": constant}.'
+    " For an EventBridge pattern or an SNS policy, name its dialect."
 )
 
 

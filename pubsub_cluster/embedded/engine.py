@@ -39,6 +39,7 @@ from pubsub_cluster.embedded.inputs import (
 from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Explanation, Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.explain import explain
@@ -93,6 +94,7 @@ class Engine:
         self,
         expression: Any,
         *,
+        dialect: str | None = None,
         id: str | None = None,
         owner: str | None = None,
         valid_from: Validity | None = None,
@@ -108,7 +110,7 @@ class Engine:
         CallerError
             The expression is not well formed, or the id exists; nothing is changed.
         """
-        item: dict[str, Any] = {"id": plain_name(id), "expr": written_form(expression)}
+        item: dict[str, Any] = {"id": plain_name(id), "expr": written_form(expression, dialect)}
         if valid_from is not None or valid_until is not None:
             item["valid_from"] = validity_us("valid_from", valid_from)
             item["valid_until"] = validity_us("valid_until", valid_until)
@@ -126,7 +128,7 @@ class Engine:
         Parameters
         ----------
         items : iterable of mapping
-            Each has ``expr``, and may have ``id owner valid_from valid_until metadata``.
+            Each has ``expr``, and may have ``id owner valid_from valid_until metadata dialect``.
         on_progress : callable, optional
             Called with the number of items done so far, once per 2,000.
         """
@@ -137,12 +139,18 @@ class Engine:
         id: str,
         expression: Any,
         *,
+        dialect: str | None = None,
         metadata: Mapping[str, Any] | Keep | None = KEEP,
         **window: Validity | Keep | None,
     ) -> Subscribed:
         """Replace an expression, and ``metadata``, ``valid_from`` and ``valid_until`` where given."""
         window = {name: validity_us(name, value) for name, value in window.items()}
-        item = {"id": plain_name(id), "expr": written_form(expression), "metadata": metadata, **window}
+        item = {
+            "id": plain_name(id),
+            "expr": written_form(expression, dialect),
+            "metadata": metadata,
+            **window,
+        }
         given = {name: value for name, value in item.items() if value is not KEEP}
         return self._change(Registry.stage_update, given)
 
@@ -267,7 +275,13 @@ class Engine:
             )
 
     def preview(
-        self, expression: Any, events: Any = None, *, examples: int = 3, time_limit_s: float = 5.0
+        self,
+        expression: Any,
+        events: Any = None,
+        *,
+        dialect: str | None = None,
+        examples: int = 3,
+        time_limit_s: float = 5.0,
     ) -> Preview:
         """Report how a subscription would behave on `events`, or on recent ones; see `Client.preview`."""
         from pubsub_cluster.preview.run import preview  # loads the tuner's cost model
@@ -278,7 +292,9 @@ class Engine:
                 payloads = iter(decode_sample(self._matcher.recent.encoded()))
         else:
             payloads = split_batch(events, limits.batch_size_bytes_max, limits.events_per_batch_max)
-        return preview(expression_json(expression), payloads, schema, limits, examples, time_limit_s)
+        return preview(
+            expression_json(in_dialect(expression, dialect)), payloads, schema, limits, examples, time_limit_s
+        )
 
     def explain(self, id: str, event: Event, *, at: int | None = None) -> Explanation:
         """Return why a subscription matches an event or does not, now or at the time `at`.

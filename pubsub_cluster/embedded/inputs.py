@@ -12,6 +12,7 @@ import numpy as np
 from pubsub_cluster.client.batches.encoding import payload_of
 from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
 from pubsub_cluster.coordinator.storage.clock import check_timestamp
+from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.language.limits import INT64_MAX, Limits
 from pubsub_cluster.protocol.batch import Payload
@@ -74,8 +75,9 @@ def batch_payload(batch: Any, limits: Limits) -> Payload:
     return payload_of(batch)
 
 
-def written_form(expression: Any) -> str | msgspec.Raw:
+def written_form(expression: Any, dialect: str | None = None) -> str | msgspec.Raw:
     """Return an expression as plain text, or encoded as a client would send it."""
+    expression = in_dialect(expression, dialect)
     if type(expression) is str:
         return expression
     return msgspec.Raw(expression_json(dict(expression) if isinstance(expression, Mapping) else expression))

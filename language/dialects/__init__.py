@@ -1,0 +1,47 @@
+"""Front ends for the filter languages of other systems. Start at `translate`.
+
+A filter is sent and stored as ``{"dialect": ..., "filter": ...}``, a shape of the JSON form, so whatever
+reads expressions reads filters too. This module has only that wrapper, and is cheap to import.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from pubsub_cluster.language.errors import ExpressionError
+
+DIALECTS: Final = ("eventbridge", "sns", "sql")
+
+
+def check_dialect(dialect: Any) -> None:
+    """Raise `ExpressionError` unless `dialect` is one of `DIALECTS`."""
+    if dialect not in DIALECTS:
+        raise ExpressionError(
+            "unknown dialect",
+            seen=dialect,
+            limit=list(DIALECTS),
+            remedy="JMS selectors are `sql`. Leave the dialect out for the native language.",
+        )
+
+
+def dialect_of(expression: Any) -> str | None:
+    """Return the dialect of a wrapped filter, or None for any other expression."""
+    dialect = expression.get("dialect") if isinstance(expression, dict) else None
+    return dialect if isinstance(dialect, str) else None
+
+
+def in_dialect(expression: Any, dialect: str | None) -> Any:
+    """Wrap a filter. Without a dialect, or if it is wrapped already, return it unchanged."""
+    if dialect is None:
+        return expression
+    check_dialect(dialect)
+    if dialect_of(expression):
+        return expression
+    return {"dialect": dialect, "filter": dict(expression) if isinstance(expression, Mapping) else expression}
+
+
+def item_fields(expression: Any) -> dict[str, Any]:
+    """Return a stored expression as the members of an item: ``expr``, and ``dialect`` if it has one."""
+    dialect = dialect_of(expression)
+    return {"dialect": dialect, "expr": expression["filter"]} if dialect else {"expr": expression}

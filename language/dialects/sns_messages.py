@@ -1,0 +1,80 @@
+"""Converts SNS messages to events. SNS sends numbers, arrays and the body as strings."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.language.errors import EventError
+
+ENVELOPE = "$sns"
+"""The member of an event that holds all of the message but its attributes."""
+HAS_OBJECT = "MessageIsObject"
+
+
+def sns_event(message: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an SNS message as an event for filters of the ``sns`` dialect.
+
+    `message` is a notification, its Lambda or SQS record, or the arguments of ``Publish``. Its attributes
+    become fields, and the rest goes under ``$sns``. Anything else is returned unchanged.
+
+    Raises
+    ------
+    EventError
+        An attribute's value does not have its declared type.
+    """
+    found = _notification(message)
+    if found is None:
+        return dict(message)
+    attributes, body = found.pop("MessageAttributes", None) or {}, _decoded(found.get("Message"))
+    if not isinstance(attributes, Mapping):
+        raise EventError("MessageAttributes is not an object", seen=attributes)
+    found[HAS_OBJECT] = isinstance(body, dict)
+    if found[HAS_OBJECT]:
+        found["Message"] = body
+    values = ((name, _value(name, typed)) for name, typed in attributes.items())
+    return {name: value for name, value in values if value is not None} | {ENVELOPE: found}
+
+
+def _notification(record: Mapping[str, Any]) -> dict[str, Any] | None:
+    is_queued = "ReceiptHandle" in record or "receiptHandle" in record
+    body = record.get("Body", record.get("body"))
+    inner = _decoded(body) if is_queued else record.get("Sns", record)
+    if isinstance(inner, Mapping) and (
+        "MessageAttributes" in inner or inner.keys() >= {"Message", "TopicArn"}
+    ):
+        return dict(inner)
+    if is_queued:  # raw message delivery
+        attributes = record.get("MessageAttributes", record.get("messageAttributes"))
+        return {"Message": body, "MessageAttributes": attributes}
+    return None
+
+
+def _value(name: str, typed: Any) -> Any:
+    """Return an attribute's value; None for a binary one, which SNS ignores."""
+    if not isinstance(typed, Mapping):
+        return typed
+    kind = str(typed.get("Type") or typed.get("DataType") or typed.get("dataType"))
+    value = typed.get("Value", typed.get("StringValue", typed.get("stringValue")))
+    if kind.endswith(".Array"):
+        if isinstance(items := _decoded(value), list):
+            return items
+    elif kind.startswith("Number"):
+        for convert in (int, float):
+            with contextlib.suppress(ValueError, OverflowError):
+                if math.isfinite(number := convert(str(value))):
+                    return number
+    else:
+        return None if kind.startswith("Binary") else value
+    raise EventError(f"the message attribute {name!r} does not have its type", seen=value, limit=kind)
+
+
+def _decoded(value: Any) -> Any:
+    try:
+        return msgspec.json.decode(value) if isinstance(value, str) else value
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None

@@ -1,0 +1,195 @@
+"""The meaning of SQL's operators. Three-valued logic becomes two expressions for each condition.
+
+Functions raise `ExpressionError` for operands that do not suit them; the parser adds the position.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Any, Final, TypeAlias
+
+from pubsub_cluster.language.budget import QUICK_COST_MAX, spend_expansion
+from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of, like
+from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.language.expression import (
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Constant,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Presence,
+    Reference,
+)
+from pubsub_cluster.language.reference.computed import KIND_OF, calculate, values_compare
+from pubsub_cluster.language.syntax.comparisons import compare
+
+
+@dataclass(frozen=True, slots=True)
+class Truth:
+    """When a condition is true and when it is false. It is unknown if neither holds."""
+
+    true: Expression
+    false: Expression
+
+    def __invert__(self) -> Truth:
+        return Truth(self.false, self.true)
+
+
+@dataclass(frozen=True, slots=True)
+class Concatenation:
+    """A property between two strings."""
+
+    before: str
+    middle: Reference
+    after: str
+
+
+Operand: TypeAlias = Constant | Reference | Arithmetic | Concatenation | Truth
+
+_NATIVE: Final = {"%": "*", "_": "?", "*": r"\*", "?": r"\?", "\\": r"\\"}
+_CONCATENATION: Final = "+ can join one property with strings, for = or <> with a string"
+
+
+def condition(operand: Operand) -> Truth:
+    """Return an operand that stands where a condition must."""
+    if isinstance(operand, Truth):
+        return operand
+    if isinstance(operand, bool):
+        return Truth(TRUE, FALSE) if operand else Truth(FALSE, TRUE)
+    if isinstance(operand, Reference):
+        return comparison("=", operand, True)
+    raise ExpressionError("expected a condition, not a number or a string")
+
+
+def conjunction(parts: list[Truth]) -> Truth:
+    """Return AND."""
+    return Truth(all_of(each.true for each in parts), any_of(each.false for each in parts))
+
+
+def disjunction(parts: list[Truth]) -> Truth:
+    """Return OR."""
+    return ~conjunction([~each for each in parts])
+
+
+def comparison(sign: str, left: Operand, right: Operand) -> Truth:
+    """Return ``= <> < <= > >=``. Values of different types are unequal and have no order."""
+    if sign == "<>":
+        return ~comparison("=", left, right)
+    kinds = {type(left), type(right)}
+    if sign != "=" and kinds & {bool, Truth}:
+        raise ExpressionError("booleans have no order")
+    if Truth in kinds:
+        return _equivalence(condition(left), condition(right))
+    if Concatenation in kinds:
+        return _joined_equality(sign, *((right, left) if isinstance(left, str) else (left, right)))
+    if isinstance(left, Constant) and isinstance(right, Constant):
+        return condition(values_compare(Operator(sign), left, right))
+    if Arithmetic in kinds and kinds & {str, bool}:
+        raise ExpressionError("arithmetic can be compared only with a number")
+    return _if_known(compare(Operator(sign), left, right), left, right)
+
+
+def between(value: Operand, lo: Any, hi: Any, negated: bool) -> Truth:
+    """Return BETWEEN or NOT BETWEEN. JMS defines each by two comparisons."""
+    if negated:
+        return disjunction([comparison("<", value, lo), comparison(">", value, hi)])
+    if isinstance(value, Reference) and {type(lo), type(hi)} <= {int, float, str}:
+        return _if_known(Atom(_name(value), Operator.BETWEEN, lo=lo, hi=hi), value)
+    return conjunction([comparison(">=", value, lo), comparison("<=", value, hi)])
+
+
+def membership(value: Operand, members: list[Any]) -> Truth:
+    """Return IN, which is unknown for a value of another type."""
+    kinds = {KIND_OF.get(type(each)) for each in members}
+    if None in kinds or len(kinds) > 1:
+        raise ExpressionError("IN takes constants of one type", remedy="Put strings in single quotes.")
+    inside, outside = (Atom(_name(value), each, tuple(members)) for each in (Operator.IN, Operator.NOT_IN))
+    return Truth(inside, And((outside, Not(inside))))
+
+
+def likeness(value: Operand, pattern: str, escape: str | None) -> Truth:
+    """Return LIKE. The escape character acts only before ``%``, ``_`` and itself."""
+    if escape is not None and len(escape) != 1:
+        raise ExpressionError("ESCAPE takes one character", seen=escape)
+
+    def native(found: re.Match[str]) -> str:
+        return _NATIVE.get(found[0]) or f"\\{found[0][1]}"
+
+    escaped = "" if escape is None else "{0}[%_{0}]|".format(re.escape(escape))
+    return _if_known(like(_name(value), re.sub(escaped + r"[%_*?\\]", native, pattern)), value)
+
+
+def is_null(value: Operand) -> Truth:
+    """Return IS NULL, which is never unknown."""
+    known = Is(value.path, Presence.NOT_NULL) if isinstance(value, Reference) else _known(value)
+    return Truth(Not(known), known)
+
+
+def arithmetic(sign: str, left: Any, right: Any) -> Operand:
+    """Return ``+ - * / %``. Constants are folded, so that ``size > 5 * 1024`` can be indexed."""
+    kinds = {type(left), type(right)}
+    if sign == "+" and kinds & {str, Concatenation}:
+        return _joined(left, right)
+    if not kinds <= {int, float, Reference, Arithmetic}:
+        raise ExpressionError("arithmetic takes numbers")
+    folded = calculate(sign, left, right) if kinds <= {int, float} else None
+    return Arithmetic(sign, left, right) if folded is None else folded
+
+
+def _joined(left: Operand, right: Operand) -> Operand:
+    left, right = (Concatenation("", one, "") if isinstance(one, Reference) else one for one in (left, right))
+    match left, right:
+        case str(first), str(second):
+            return first + second
+        case str(text), Concatenation(before, middle, after):
+            return Concatenation(text + before, middle, after)
+        case Concatenation(before, middle, after), str(text):
+            return Concatenation(before, middle, after + text)
+    raise ExpressionError(_CONCATENATION)
+
+
+def _joined_equality(sign: str, joined: Operand, text: Operand) -> Truth:
+    if sign != "=" or not isinstance(joined, Concatenation) or not isinstance(text, str):
+        raise ExpressionError(_CONCATENATION)
+    middle = text.removeprefix(joined.before).removesuffix(joined.after)
+    if joined.before + middle + joined.after == text:
+        return comparison("=", joined.middle, middle)
+    return Truth(FALSE, _known(joined))
+
+
+def _equivalence(left: Truth, right: Truth) -> Truth:
+    spend_expansion(QUICK_COST_MAX // 2)  # each level doubles the tree
+    return Truth(
+        Or((And((left.true, right.true)), And((left.false, right.false)))),
+        Or((And((left.true, right.false)), And((left.false, right.true)))),
+    )
+
+
+def _if_known(test: Expression, *operands: Operand) -> Truth:
+    return Truth(test, all_of([*map(_known, operands), Not(test)]))
+
+
+def _known(operand: Operand) -> Expression:
+    match operand:
+        case Reference():
+            return Atom(_name(operand), Operator.EXISTS)
+        case Arithmetic():
+            return Comparison(Operator.EQ, operand, operand)
+        case Concatenation():
+            return _known(operand.middle)
+        case Truth():
+            spend_expansion(QUICK_COST_MAX // 2)
+            return Or((operand.true, operand.false))
+    return TRUE
+
+
+def _name(operand: Operand) -> str:
+    if not isinstance(operand, Reference):
+        raise ExpressionError("this operator needs a property on its left")
+    return str(operand.path[0])

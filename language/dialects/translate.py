@@ -1,0 +1,32 @@
+"""Chooses the front end for a wrapped filter."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pubsub_cluster.language.dialects import check_dialect
+from pubsub_cluster.language.dialects.patterns import translate_pattern
+from pubsub_cluster.language.dialects.sns import translate_policy
+from pubsub_cluster.language.dialects.sql import translate_selector
+from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.syntax.wellformed import check_tree
+
+_FRONT_ENDS = {"eventbridge": translate_pattern, "sns": translate_policy, "sql": translate_selector}
+
+
+def translate(wrapped: dict[str, Any], limits: Limits) -> Expression:
+    """Return the well-formed tree of ``{"dialect": ..., "filter": ...}``.
+
+    Raises
+    ------
+    ExpressionError, LimitError
+        A `TextSyntaxError` has the position in the filter.
+    """
+    if wrapped.keys() != {"dialect", "filter"}:
+        raise ExpressionError("wrong members for a filter", seen=list(wrapped), limit=["dialect", "filter"])
+    check_dialect(wrapped["dialect"])
+    tree = _FRONT_ENDS[wrapped["dialect"]](wrapped["filter"], limits)
+    check_tree(tree, limits)
+    return tree
