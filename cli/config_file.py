@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
 
 WORKERS_KEY = "workers"
+TLS_KEYS = ("http_cert", "http_key")
 
 
 def read_settings(path: Path) -> dict[str, Any]:
@@ -55,7 +56,7 @@ def command_config(config_file: Path | None, options: dict[str, Any]) -> Cluster
     settings = {} if config_file is None else read_settings(config_file)
     for name, value in options.items():
         if value is not None:
-            settings[name] = str(Path(value).absolute()) if name in ("schema", "layout") else value
+            settings[name] = str(Path(value).absolute()) if name in ("schema", "layout", *TLS_KEYS) else value
     return cluster_config(settings, None if config_file is None else config_file.parent)
 
 
@@ -81,6 +82,8 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     given["data_dir"] = resolve_data_dir(None if data_dir is None else Path(data_dir))
     if "layout" in given:
         given["layout"] = (base_dir or Path.cwd()) / given["layout"]
+    for name in given.keys() & TLS_KEYS:
+        given[name] = str((base_dir or Path.cwd()) / str(given[name]))
     if "limits" in given:
         given["limits"] = Limits(**given["limits"])
     if "schema" in given:

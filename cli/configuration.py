@@ -32,6 +32,9 @@ OPTIONS: Final = {
     "engine": "--engine",
     "layout": "--layout",
     "listen": "--listen",
+    "http": "--http",
+    "http_cert": "--http-cert",
+    "http_key": "--http-key",
 }
 KINDS: Final = {
     "Path": "text", "Path | None": "text", "str": "text", "str | None": "text",

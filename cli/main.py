@@ -36,6 +36,7 @@ COMMANDS: dict[str, str] = {
     "schema": "pubsub_cluster.cli.cluster.schema:schema",
     "resize": "pubsub_cluster.cli.cluster.resize:resize",
     "account": "pubsub_cluster.cli.cluster.accounts:account",
+    "login": "pubsub_cluster.cli.cluster.login:login",
     "quota": "pubsub_cluster.cli.cluster.accounts:quota",
     "backup": "pubsub_cluster.cli.cluster.backup:backup",
     "restore": "pubsub_cluster.cli.cluster.backup:restore",

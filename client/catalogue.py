@@ -262,12 +262,17 @@ class CatalogueCalls:
         """Yield all subscriptions, fetching one page at a time."""
         cursor: dict[str, Any] = {}
         while True:
-            page = (await self._session.ask(Op.LIST, cursor)).header
-            for item in page["items"]:
-                yield Listed(item["id"], item["handle"], item["expr"])
-            if page["next"] is None:
+            listed, following = await self.page(cursor)
+            for one in listed:
+                yield one
+            if following is None:
                 return
-            cursor = {"after": page["next"]}
+            cursor = {"after": following}
+
+    async def page(self, cursor: Mapping[str, Any]) -> tuple[list[Listed], int | None]:
+        """Return one page of subscriptions, and where the next begins."""
+        page = (await self._session.ask(Op.LIST, cursor)).header
+        return [Listed(item["id"], item["handle"], item["expr"]) for item in page["items"]], page["next"]
 
     async def _items_max(self) -> int:
         return min(ITEMS_PER_REQUEST, await self.limit("subscriptions_per_request_max"))

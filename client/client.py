@@ -157,11 +157,13 @@ class Client:
     unsubscribe = _blocking(Calls.unsubscribe)
     unsubscribe_many = _bulk(_blocking(Calls.unsubscribe_many))
     describe_many = _bulk(_blocking(Calls.describe_many))
+    subscription_page = _blocking(Calls.subscription_page)
     subscriptions = _iterating(Calls.subscriptions)
 
     publish = _blocking(Calls.publish)
     publish_stream = _bulk(_iterating(Calls.publish_stream))
     receive = _blocking(Calls.receive)
+    acknowledge = _blocking(Calls.acknowledge)
     forget = _blocking(Calls.forget)
 
     hello = _blocking(Calls.hello)

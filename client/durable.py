@@ -46,6 +46,11 @@ class AckTracker:
         self._lost = 0
         self._keys: OrderedDict[tuple[str, str, int], None] = OrderedDict()
 
+    @property
+    def unacknowledged_count(self) -> int:
+        """How much of the window is used, including duplicates."""
+        return self._next - 1 - self._acknowledged
+
     def begin(self, number: int, sequence: int) -> None:
         """Start or resume at `sequence`; the cluster regards everything before it as acknowledged."""
         if number != self.number:  # a new or recreated receiver

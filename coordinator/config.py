@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -104,6 +105,10 @@ class ClusterConfig:
     listen : str or None
         Additional client endpoint, ``tcp://host:port``. From the first account on it requires a key. Before
         that it is open to anyone, and the next port is used for multicast.
+    http : str or None
+        Address of the HTTP API and web console, ``host:port``. Port 0 picks a free one.
+    http_cert, http_key : str or None
+        PEM files with the certificate chain and private key for HTTPS. The key may be in the first file.
     engine : str
         Matching engine: `layout`, or the name of an algorithm from the papers, for comparisons. Those hold at
         most 100,000 subscriptions, may support only part of the language, and do not support tuning or
@@ -140,6 +145,9 @@ class ClusterConfig:
     engine: str = LAYOUT_ENGINE
     layout: Path | None = None
     batch_deadline_s: float = BATCH_DEADLINE_S
+    http: str | None = None
+    http_cert: str | None = None
+    http_key: str | None = None
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:
@@ -153,6 +161,10 @@ class ClusterConfig:
             raise StartError("unknown durability", seen=self.durability, limit=list(DURABILITIES))
         if self.listen is not None:
             _check_listen(self.listen)
+        if self.http is not None:
+            http_address(self.http)
+        if (self.http_key and not self.http_cert) or (self.http_cert and self.http is None):
+            raise StartError("incomplete HTTPS settings", remedy="Give --http, --http-cert and --http-key.")
         self._check_engine()
         for name in MINIMUMS:
             check_bounds(name, getattr(self, name))
@@ -217,6 +229,14 @@ def check_bounds(name: str, value: float, kind: type[PubSubError] = StartError) 
         raise kind(f"the setting `{name}` is too small", seen=value, limit=f"at least {least:g}")
     if most is not None and value > most:
         raise kind(f"the setting `{name}` is too large", seen=value, limit=f"at most {most:g}")
+
+
+def http_address(address: str) -> tuple[str, int]:
+    """Return the host and port of the setting `http`; a port alone means loopback."""
+    found = re.fullmatch(r"(?:http://)?(?:([\w.-]*|\[[\w:.%]+\]):)?(\d{1,5})/?", str(address), re.ASCII)
+    if found is None or int(found[2]) > 65_535:
+        raise StartError("invalid HTTP address", seen=address, limit="HOST:PORT, such as 127.0.0.1:8080")
+    return (found[1] or "127.0.0.1").strip("[]"), int(found[2])
 
 
 def _check_listen(endpoint: str) -> None:

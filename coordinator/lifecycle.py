@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.server import AGAIN, Coordinator
 from pubsub_cluster.system.process import SHORT_SLICE_US, on_stop, set_time_slice
@@ -24,6 +26,18 @@ def run_coordinator(
     errors are those of `Coordinator`.
     """
     set_time_slice(SHORT_SLICE_US)  # before there are any other threads
+    if config.http is None:
+        return _run(config, on_ready, parent_pid, None)
+    with contextlib.closing(GatewayProcess(config, config.http)) as gateway:
+        return _run(config, on_ready, parent_pid, gateway.status)
+
+
+def _run(
+    config: ClusterConfig,
+    on_ready: Callable[[dict[str, Any]], None] | None,
+    parent_pid: int | None,
+    gateway_status: dict[str, Any] | None,
+) -> int:
     lives: list[Coordinator] = []  # the present one
     is_stopped = False
 
@@ -36,7 +50,7 @@ def run_coordinator(
     on_stop(stop)  # install once, so that no old coordinator is kept alive and no signal is missed
     jobs: dict[int, Job] = {}
     while True:
-        lives = [Coordinator(config, on_ready, parent_pid, jobs)]
+        lives = [Coordinator(config, on_ready, parent_pid, jobs, gateway_status)]
         if is_stopped:
             lives[0].stop()
         status = lives[0].run()

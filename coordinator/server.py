@@ -104,6 +104,8 @@ class Coordinator:
         Stop when this process ends.
     jobs : dict of int to Job, optional
         Maintenance jobs carried over from before a restore.
+    gateway_status : dict, optional
+        `GatewayProcess.status`, reported as ``http``.
 
     Raises
     ------
@@ -117,10 +119,12 @@ class Coordinator:
         on_ready: Callable[[dict[str, Any]], None] | None = None,
         parent_pid: int | None = None,
         jobs: dict[int, Job] | None = None,
+        gateway_status: dict[str, Any] | None = None,
     ) -> None:
         self.config = config
         self._jobs: dict[int, Job] = {} if jobs is None else jobs
         self._on_ready = on_ready
+        self._gateway_status = gateway_status
         self._parent_pid = parent_pid
         self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
         self._was_ready = False
@@ -495,6 +499,13 @@ class Coordinator:
             "uptime_s": round(time.monotonic() - self.started_s, 3),
             "epochs": {"moves": epochs.moves, "busy": epochs.busy, **epochs.last},
             "batches_open": len(self.batches.open),
+            "queues": {**self.publishing.queue_depths(), "changes": self.changes.item_count},
+            "latency": {
+                "publish": self.publishing.latency.to_json(),
+                "change": self.change_handler.latency.to_json(),
+            },
+            "refusals": self.refusals.status(),
+            "http": self._gateway_status,
             "listeners": self.delivery.listeners.count,
             "multicast": {**self.multicast.status(), "forming": self.groups.status()},
             "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),

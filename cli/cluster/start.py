@@ -72,6 +72,11 @@ LOG_TAIL_LINES = 8
     help="Also accept clients on this port. It is open to anyone until `account add`.",
 )
 @click.option(
+    "--http", metavar="HOST:PORT", help="Serve the HTTP API and web console, and print a login link."
+)
+@click.option("--http-cert", metavar="FILE", help="Serve HTTPS with this PEM certificate chain.")
+@click.option("--http-key", metavar="FILE", help="The certificate's private key, if it is in another file.")
+@click.option(
     "--durability",
     type=click.Choice(["full", "normal"]),
     help="`full` survives a power loss, `normal` only a process crash.",
@@ -113,6 +118,7 @@ def start(
     Example:
       pubsub-cluster start --shards 2 --data ./data
       pubsub-cluster start --config cluster.toml --detach --supervise
+      pubsub-cluster start --http 127.0.0.1:8080
       pubsub-cluster start --layout ./layout --data ./data
       pubsub-cluster start --engine s-tree --shards 1
 
@@ -249,12 +255,16 @@ def _await_report(pipe: BinaryIO, log: Path) -> bytes:
 
 
 def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, how_to_stop: str) -> None:
+    from pubsub_cluster.gateway.login_links import new_login_link
     from pubsub_cluster.protocol.paths import client_endpoint
 
     endpoint = client_endpoint(config.data_dir)
     if not logs_json() and (warning := open_port_warning(status)):
         note("\n".join(warning))
     pids = process_ids(status)
+    links = {}
+    if gateway := status.get("http"):
+        links = {"http": gateway["url"], "login": new_login_link(config.data_dir, gateway["url"])}
     if as_json:
         emit_json(
             {
@@ -263,6 +273,7 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
                 "listen": config.listen,
                 "data_dir": str(config.data_dir),
                 "pids": pids,
+                **links,
             }
         )
         return
@@ -270,6 +281,7 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
     lines = [
         f"READY  {endpoint}",
         *([f"  listen    {config.listen}"] if config.listen else []),
+        *(f"  {name:<10}{link}" for name, link in links.items()),
         f"  shards    {config.shards} x {counted(config.replicas, 'replica')} = {workers}",
         "  pids      " + ", ".join(f"{name} {pid}" for name, pid in pids.items()),
         f"  next      pubsub-cluster subscribe 'price > 100' --owner me --data {config.data_dir}",
@@ -279,9 +291,10 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
 
 
 def process_ids(status: dict[str, Any]) -> dict[str, int]:
-    """Return the process ids that a status names: coordinator, tuner, workers."""
+    """Return the process ids that a status names: coordinator, tuner, workers, gateway."""
     found = {"coordinator": status.get("pid"), "tuner": status.get("tuner", {}).get("pid")}
     found.update((f"worker {worker['worker']}", worker["pid"]) for worker in status.get("workers", []))
+    found["gateway"] = (status.get("http") or {}).get("pid")
     return {name: int(pid) for name, pid in found.items() if pid is not None}
 
 

@@ -37,7 +37,7 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
     with connect() as client:
         found = client.status()
     if as_metrics:
-        from pubsub_cluster.cli.output.prometheus import exposition
+        from pubsub_cluster.gateway.prometheus import exposition
 
         click.echo(exposition(found), nl=False)
     elif "workers" not in found:  # a named tenant sees only its own figures

@@ -19,7 +19,6 @@ from pubsub_cluster.cli.rules.sigma_options import sigma_options
 if TYPE_CHECKING:
     from pubsub_cluster.cli.rules.explain_sources import Source, Subject
     from pubsub_cluster.client import Client
-    from pubsub_cluster.language.reference.explain import Explained
     from pubsub_cluster.language.reference.naive import Values
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.readers import ReadOptions
@@ -229,7 +228,12 @@ def _explain_one(
 ) -> dict[str, Any]:
     from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.lint.linter import lint
-    from pubsub_cluster.language.reference.explain import CHILDREN_SHOWN_MAX, explain, tree_lines
+    from pubsub_cluster.language.reference.explain import (
+        CHILDREN_SHOWN_MAX,
+        explain,
+        explanation_to_json,
+        tree_lines,
+    )
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
     subject = None
@@ -244,7 +248,7 @@ def _explain_one(
         about = {} if subject is None else _about(subject)
         details = {"details": subject.details} if subject is not None and subject.details else {}
         title = None if subject is None else subject.title
-        return {"title": title, **about, **details, **to_dict(explained)}
+        return {"title": title, **about, **details, **explanation_to_json(explained)}
     if subject is not None:
         click.echo(printable(str(subject)))
         if subject.details:
@@ -291,23 +295,3 @@ def _nearest(source: Source, values: Values, count: int, as_json: bool) -> list[
     if not found:
         note("No near misses: every rule holds on this event.")
     return records
-
-
-def to_dict(explained: Explained) -> dict[str, Any]:
-    """Return an explanation as a JSON-serialisable dict."""
-    from pubsub_cluster.language.expression import And, Atom, Not
-    from pubsub_cluster.language.syntax.text_form import format_text
-
-    node: dict[str, Any] = {"holds": explained.holds, "misses": explained.misses}
-    expression = explained.expression
-    if isinstance(expression, Atom):
-        node["predicate"] = format_text(expression)
-        node["seen"] = {name: list(values) for name, values in explained.seen.items()}
-        if explained.hint is not None:
-            node["hint"] = explained.hint
-        return node
-    node["connective"] = (
-        "not" if isinstance(expression, Not) else "and" if isinstance(expression, And) else "or"
-    )
-    node["children"] = [to_dict(child) for child in explained.children]
-    return node

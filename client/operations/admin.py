@@ -216,10 +216,10 @@ class AdminCalls:
         ClusterError
             Another resize superseded this one.
         """
-        now = await self.status()
+        now = await self.status()  # a named tenant's has no sizes, and its request is refused below
         wanted = {
-            "shards": now["shards"] if shards is None else shards,
-            "replicas": now["replicas"] if replicas is None else replicas,
+            "shards": now.get("shards") if shards is None else shards,
+            "replicas": now.get("replicas") if replicas is None else replicas,
         }
         deadline_s = time.monotonic() + timeout_s
         await self._session.ask(Op.RESIZE, wanted)

@@ -218,6 +218,16 @@ class Calls(AccountCalls, AdminCalls, PreviewCalls, SchemaCalls):
             async for listed in found:
                 yield listed
 
+    async def subscription_page(self, after: int = 0, limit: int = 1_000) -> tuple[list[Listed], int | None]:
+        """Return one page of `subscriptions`, and the `after` of the next page; None after the last.
+
+        A page may be short or empty without being the last.
+        """
+        if limit < 1:
+            raise CallerError("`limit` must be at least 1", seen=limit)
+        listed, following = await self._catalogue.page({"after": after})
+        return listed[:limit], listed[limit].handle if len(listed) > limit else following
+
     # -- events ------------------------------------------------------------------------------------
 
     async def publish(
@@ -322,6 +332,10 @@ class Calls(AccountCalls, AdminCalls, PreviewCalls, SchemaCalls):
         async with aclosing(ask_in_order(self._session, senders, in_flight)) as finished:
             async for request in finished:
                 yield report_refused(_matches(await self._session.wait(request), sent.popleft()), strict)
+
+    async def acknowledge(self, receiver: int, sequence: int) -> None:
+        """Acknowledge durable notifications without their listener; `receiver` is its ``receipts.number``."""
+        await self._session.ask(Op.ACKNOWLEDGE, {"number": receiver, "sequence": sequence})
 
     async def forget(self, owner: str, durable: str) -> bool:
         """Remove a durable receiver and its stored notifications; return whether it existed."""

@@ -73,6 +73,7 @@ class Publication(msgspec.Struct):
     alone: bool = False
     valid_until: int | None = None
     is_repeat: bool = False
+    received_s: float = 0.0
 
     @property
     def tenant(self) -> str:

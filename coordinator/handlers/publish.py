@@ -9,6 +9,7 @@ Reading order: `submit`, `place_waiting`, `done`.
 from __future__ import annotations
 
 import math
+import time
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -33,6 +34,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, 
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
+from pubsub_cluster.system.histogram import LatencyHistogram
 from pubsub_cluster.workers.messages import Sharing
 
 SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
@@ -58,6 +60,7 @@ class PublishHandler:
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
 
     def __post_init__(self) -> None:
+        self.latency = LatencyHistogram()
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self.recent: dict[str, RecentEvents] = defaultdict(RecentEvents)  # by tenant
@@ -68,6 +71,10 @@ class PublishHandler:
     def idle(self) -> bool:
         """True when every accepted publication is answered."""
         return not self.batches.open and not len(self.publish_queue) and not self._awaiting_commit
+
+    def queue_depths(self) -> dict[str, int]:
+        """Return how many publications wait for a worker, and for the commit of durable notifications."""
+        return {"publications": len(self.publish_queue), "durable_commits": len(self._awaiting_commit)}
 
     def is_in_use(self, now_s: float) -> bool:
         """Return whether a publication is in flight or was accepted recently."""
@@ -90,6 +97,7 @@ class PublishHandler:
         if known is Waiting.IN_PROGRESS:
             return None
         try:
+            publication.received_s = now_s
             publication.is_repeat = reply_cache.was_answered(key)
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
@@ -204,6 +212,7 @@ class PublishHandler:
         reply_cache, count = self.reply_cache, self.resources.count
         answers: list[tuple[bytes, list[Buffer]]] = []
         refused_count = held_count = 0
+        now_s = time.monotonic()
         for publication, reply in answered:
             if reply.waits_for:
                 self._awaiting_commit[reply.waits_for] = publication, reply
@@ -212,6 +221,7 @@ class PublishHandler:
             if reply.error is not None:
                 refused_count += 1
                 self.refusals.add("batches", reply.error.code, reply.error.condition)
+            self.latency.add(now_s - publication.received_s)
             keep = not isinstance(reply.error, BusyError | StoreError)
             identity, request = reply_cache.finish(publication.key, reply, keep)
             answers.append((identity, reply.frames(request)))

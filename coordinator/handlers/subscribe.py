@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -21,6 +22,7 @@ from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
 from pubsub_cluster.language.tenants import DEFAULT_TENANT, qualified, tenant_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
+from pubsub_cluster.system.histogram import LatencyHistogram
 
 NOT_KEPT = ("store_failed", "cluster_error")  # transient errors are not cached
 
@@ -41,6 +43,8 @@ class ChangeHandler:
     is_publishing: Callable[[float], bool]  # changes are throttled while it returns True
 
     def __post_init__(self) -> None:
+        self.latency = LatencyHistogram()
+        self._received_s: dict[Key, float] = {}
         recalled = RecoveredRequests(self.store, self.registry.answer_of)
         self.queue = ChangeQueue(
             self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
@@ -62,6 +66,7 @@ class ChangeHandler:
             return known
         if known is Waiting.IN_PROGRESS:
             return None
+        self._received_s[key] = time.monotonic()
         try:
             items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
             stage = ScopedChanges(who, self.registry, self.quotas, self.audit).stage_many
@@ -69,12 +74,14 @@ class ChangeHandler:
                 identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT), stage
             )
         except Exception:
+            self._received_s.pop(key, None)
             self.reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
         return None
 
     def answer(self, key: Key, fields: dict[str, Any]) -> None:
         """Send the answer of a finished request."""
+        self.latency.add(time.monotonic() - self._received_s.pop(key))
         # Cache the reply if any item took effect, so that a retry is not applied twice.
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
         if tenant_of(key[-1]) != DEFAULT_TENANT:

@@ -202,6 +202,11 @@ class ChangeQueue:
         self._item_count += len(items)
 
     @property
+    def item_count(self) -> int:
+        """Items of the requests that are not yet answered."""
+        return self._item_count
+
+    @property
     def idle(self) -> bool:
         """Whether no request is queued or in flight."""
         return not self._queues and not self._groups and (self._retained is None or self._retained.idle)

@@ -18,13 +18,21 @@ class RefusalLog:
 
     def __init__(self) -> None:
         self._counts: Counter[tuple[str, str]] = Counter()
+        self._totals: Counter[tuple[str, str]] = Counter()
         self._examples: dict[tuple[str, str], str] = {}
         self._due_s = -math.inf
 
     def add(self, kind: str, code: str, condition: str) -> None:
         """Count one refusal; `kind` is ``requests``, ``batches``, ``events`` or ``changes``."""
         self._counts[kind, code] += 1
+        self._totals[kind, code] += 1
         self._examples[kind, code] = condition
+
+    def status(self) -> list[dict[str, object]]:
+        """Return the counts since the start."""
+        return [
+            {"kind": kind, "reason": code, "count": count} for (kind, code), count in self._totals.items()
+        ]
 
     def tick(self, now_s: float) -> None:
         """Write the summary if one is due. The first refusal after a quiet period is due at once."""

@@ -281,3 +281,20 @@ def _short(text: str) -> str:
         return text
     # Paths and patterns often differ at their ends alone.
     return f"{text[: VALUE_LENGTH_MAX - TAIL_LENGTH - 3]}...{text[-TAIL_LENGTH:]}"
+
+
+def explanation_to_json(explained: Explained) -> dict[str, Any]:
+    """Return an explanation as a JSON-serialisable dict."""
+    node: dict[str, Any] = {"holds": explained.holds, "misses": explained.misses}
+    expression = explained.expression
+    if isinstance(expression, Atom):
+        node["predicate"] = format_text(expression)
+        node["seen"] = {name: list(values) for name, values in explained.seen.items()}
+        if explained.hint is not None:
+            node["hint"] = explained.hint
+        return node
+    node["connective"] = (
+        "not" if isinstance(expression, Not) else "and" if isinstance(expression, And) else "or"
+    )
+    node["children"] = [explanation_to_json(child) for child in explained.children]
+    return node

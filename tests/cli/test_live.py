@@ -17,7 +17,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.output.prometheus import METRICS, WORKER_METRICS
+from pubsub_cluster.gateway.prometheus import METRICS, WORKER_METRICS
 from tests.support.clusters import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from pubsub_cluster.cli.output.prometheus import METRICS, WORKER_METRICS, exposition
+from pubsub_cluster.gateway.prometheus import METRICS, WORKER_METRICS, exposition
 
 STATUS = {
     "uptime_s": 1.5,

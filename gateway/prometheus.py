@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 from prometheus_client import CollectorRegistry, generate_latest
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
@@ -101,6 +102,9 @@ WORKER_METRICS = (
 )
 WORKER_LABELS = ("worker", "shard", "replica")
 MEMORY = Metric("memory_bytes", "Private memory of a process in bytes", ())
+REFUSALS = Metric("refusals_total", "Refused requests, batches, events and changes", ("count",))
+QUEUE_DEPTH = Metric("queue_depth", "Items waiting in a queue of the coordinator", ())
+GATEWAY_RESTARTS = Metric("gateway_restarts_total", "Restarts of the HTTP gateway", ("http", "restarts"))
 SHARED_MEMORY = Metric("shared_memory_bytes", "Bytes of all shared memory segments", ())
 
 
@@ -124,6 +128,15 @@ class StatusCollector(Collector):
         yield from _family(MEMORY, [({"process": name}, size) for name, size in memory.items()])
         if "segments" in status:
             yield from _family(SHARED_MEMORY, [({}, sum(status["segments"].values()))])
+        refusals = status.get("refusals", ())
+        yield from _family(
+            REFUSALS, [({"kind": one["kind"], "reason": one["reason"]}, one) for one in refusals]
+        )
+        queues = status.get("queues", {})
+        yield from _family(QUEUE_DEPTH, [({"queue": name}, depth) for name, depth in queues.items()])
+        yield from _family(GATEWAY_RESTARTS, [({}, status)])
+        for request, histogram in status.get("latency", {}).items():
+            yield _latency(request, histogram)
 
 
 def exposition(status: dict[str, Any]) -> str:
@@ -131,6 +144,16 @@ def exposition(status: dict[str, Any]) -> str:
     registry = CollectorRegistry()
     registry.register(StatusCollector(status))
     return generate_latest(registry).decode()
+
+
+def _latency(request: str, histogram: dict[str, Any]) -> Family:
+    bounds = [*(str(float(bound)) for bound in histogram["bounds_s"]), "+Inf"]
+    return HistogramMetricFamily(
+        f"{PREFIX}_{request}_duration_seconds",
+        f"Time from the coordinator's receipt of a {request} request to its reply.",
+        buckets=list(zip(bounds, accumulate(histogram["counts"]), strict=True)),
+        sum_value=histogram["sum_s"],
+    )
 
 
 def _family(metric: Metric, sources: list[tuple[dict[str, str], Any]]) -> Iterator[Family]:

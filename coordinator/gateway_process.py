@@ -1,0 +1,117 @@
+"""Starts the HTTP gateway, and restarts it when it exits.
+
+The port is bound here, so that a bad address fails the start, and connections wait during a restart.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import ipaddress
+import logging
+import socket
+import subprocess
+import threading
+import time
+from typing import Any
+
+from pubsub_cluster.coordinator.config import ClusterConfig, http_address
+from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.system.child_process import STOP_GRACE_S, child_command, child_environment
+from pubsub_cluster.system.entry_points import GATEWAY_MODULE
+from pubsub_cluster.system.log_setup import event
+
+BACKLOG = 2_048
+POLL_S = 0.1
+START_INTERVAL_S_MIN = 2.0
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class GatewayProcess:
+    """A running gateway. Raises `StartError` if its packages, certificate or port are unavailable."""
+
+    def __init__(self, config: ClusterConfig, address: str) -> None:
+        if not all(map(importlib.util.find_spec, ("fastapi", "uvicorn"))):
+            raise StartError("--http needs FastAPI and uvicorn", remedy="Run `pip install '.[http]'`.")
+        self._arguments = [f"--data={config.data_dir}", *_tls_arguments(config)]
+        host, port = http_address(address)
+        self._socket = _listen(host, port)
+        bound, port = self._socket.getsockname()[:2]
+        if not ipaddress.ip_address(bound).is_loopback and config.http_cert is None:
+            log.warning(
+                "HTTP on %s is not encrypted, so tokens can be read in transit. Use --http-cert.", address
+            )
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
+        scheme = "http" if config.http_cert is None else "https"
+        url = f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+        self.status: dict[str, Any] = {"url": url, "pid": None, "restarts": 0}
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._supervise, name="gateway", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Stop the gateway and free the port."""
+        self._stopping.set()
+        self._thread.join()
+        self._socket.close()
+
+    def _supervise(self) -> None:
+        while not self._stopping.is_set():
+            next_start_s = time.monotonic() + START_INTERVAL_S_MIN
+            try:
+                outcome = f"ended with status {self._run_once()}"
+            except OSError as error:
+                outcome = f"could not be started ({error})"
+            self.status["pid"] = None
+            if not self._stopping.wait(max(POLL_S, next_start_s - time.monotonic())):
+                log.warning(
+                    "the gateway %s; restarting it", outcome, extra=event("restarting", child="gateway")
+                )
+                self.status["restarts"] += 1
+
+    def _run_once(self) -> int:
+        descriptor = self._socket.fileno()
+        process = subprocess.Popen(
+            child_command(
+                GATEWAY_MODULE, [*self._arguments, f"--socket-fd={descriptor}"], low_priority=False
+            ),
+            stdin=subprocess.DEVNULL,
+            pass_fds=[descriptor],
+            env=child_environment(),
+            process_group=0,
+        )
+        self.status["pid"] = process.pid
+        while process.poll() is None and not self._stopping.wait(POLL_S):
+            pass
+        process.terminate()
+        try:
+            return process.wait(STOP_GRACE_S)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            return process.wait()
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    try:
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        return socket.create_server((host, port), family=family, backlog=BACKLOG)
+    except OSError as error:
+        raise StartError(
+            f"the HTTP port cannot be opened: {error.strerror}", remedy="Choose another address with --http."
+        ) from None
+
+
+def _tls_arguments(config: ClusterConfig) -> list[str]:
+    if config.http_cert is None:
+        return []
+    import ssl
+
+    files = {"cert": config.http_cert, "key": config.http_key or config.http_cert}
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(files["cert"], files["key"], password="")
+    except OSError as error:
+        raise StartError(
+            f"the TLS certificate or key cannot be loaded: {error.strerror}",
+            seen=files,
+            remedy="Give PEM files to --http-cert and --http-key; the key must have no passphrase.",
+        ) from None
+    return [f"--{name}={path}" for name, path in files.items()]

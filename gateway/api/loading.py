@@ -1,0 +1,129 @@
+"""Creates or replaces subscriptions, for PUT and for bulk loads."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+from collections.abc import Iterable, Sequence, Set
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, Subscription
+from pubsub_cluster.gateway.http.responses import problem_of
+from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError, error_from_dict
+from pubsub_cluster.language.limits import check_limit
+from pubsub_cluster.language.lint.findings import findings_to_json
+from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.subscription_lines import read_item
+
+REPORTED_MAX = 1_000
+_CLEARED = dict.fromkeys(("valid_from", "valid_until", "metadata"))
+
+
+async def store(
+    client: AsyncClient, items: Sequence[dict[str, Any]], replaceable: Set[str], retained: int = 0
+) -> list[tuple[Subscription | PubSubError, bool]]:
+    """Create items, or replace those with a `replaceable` id; return each result and whether it existed."""
+    results = [(made, False) for made in await client.subscribe_many(items, retained=retained)]
+    existing = [
+        at
+        for at, (made, _) in enumerate(results)
+        if isinstance(made, DuplicateIdError) and items[at]["id"] in replaceable
+    ]
+    updates = {}
+    for at, old in zip(existing, await client.describe_many(items[at]["id"] for at in existing), strict=True):
+        item = _CLEARED | items[at]
+        if isinstance(old, PubSubError):
+            results[at] = old, True
+        elif item.pop("owner", None) not in (None, old["owner"]):
+            remedy = "An owner cannot be changed: delete the subscription first."
+            results[at] = (
+                DuplicateIdError("this id has another owner", seen=old["owner"], remedy=remedy),
+                True,
+            )
+        else:
+            updates[at] = item
+    for at, made in zip(updates, await client.update_many(updates.values()), strict=True):
+        results[at] = made, True
+    return results
+
+
+@dataclass
+class LoadReport:
+    """The response to a bulk load."""
+
+    loaded: int = 0
+    replaced: int = 0
+    refused: int = 0
+    errors: list[dict[str, Any]] = field(default_factory=list)
+    warnings: list[dict[str, Any]] = field(default_factory=list)
+
+    def add(self, index: int, result: Subscription | PubSubError, existed: bool = False) -> None:
+        """Count one item."""
+        if isinstance(result, PubSubError):
+            self.refused += 1
+            if len(self.errors) < REPORTED_MAX:
+                self.errors.append({**problem_of(result), "index": index})
+            return
+        self.loaded += 1
+        self.replaced += existed
+        for warning in findings_to_json(result.warnings[: REPORTED_MAX - len(self.warnings)]):
+            self.warnings.append({**warning, "index": index, "id": result.id})
+
+
+async def load_body(
+    client: AsyncClient, body: bytes, owner: str | None, replace: bool, seed: str | None
+) -> LoadReport:
+    """Load the items of a body, a few thousand at a time; raise the first error if none is valid.
+
+    With a `seed`, missing ids are derived from it, so that a retry after a crash creates no duplicates.
+    """
+    report = LoadReport()
+    size_bytes_max = (await client.hello())["limits"]["batch_size_bytes_max"]
+    documents = enumerate(_documents(body))
+    while part := list(islice(documents, ITEMS_PER_REQUEST)):
+        items, replaceable = {}, set()
+        for index, document in part:
+            try:
+                check_limit(
+                    "batch_size_bytes_max", len(document), size_bytes_max, "bytes in an item", "Split it."
+                )
+                item = read_item(document, owner, as_it_is=True)
+            except PubSubError as error:
+                report.add(index, error)
+                continue
+            if item is None:
+                continue
+            if seed is not None and item.get("id") is None:
+                item["id"] = "s-" + hashlib.sha256(f"{seed}/{index}/".encode() + document).hexdigest()[:24]
+                replaceable.add(item["id"])
+            elif replace and isinstance(item.get("id"), str):
+                replaceable.add(item["id"])
+            items[index] = item
+        for index, outcome in zip(items, await store(client, list(items.values()), replaceable), strict=True):
+            report.add(index, *outcome)
+        await asyncio.sleep(0)  # a part without valid items has not yielded to other requests
+    report.errors.sort(key=lambda error: error["index"])
+    if report.errors and not report.loaded:
+        raise error_from_dict({**report.errors[0], "refused": report.refused})
+    return report
+
+
+def _documents(body: bytes) -> Iterable[bytes]:
+    """Split an array, one document or lines, without decoding them."""
+    body = json_bytes(body)
+    if not (first := body.lstrip()[:1]):
+        raise CallerError("the body is empty", remedy="Send a JSON array, or one subscription per line.")
+    try:
+        if first == b"[":
+            return map(bytes, msgspec.json.decode(body, type=list[msgspec.Raw]))
+        return [bytes(msgspec.json.decode(body, type=msgspec.Raw))]
+    except DECODE_ERRORS as error:
+        if first == b"[":
+            raise CallerError("the JSON array is not well formed", seen=str(error), status=400) from None
+        return io.BytesIO(body)

@@ -1,0 +1,101 @@
+"""Bodies of requests and responses. Requests are validated against these; responses are only documented."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from pydantic import BaseModel, ConfigDict, Field
+
+Expression = Annotated[
+    str | dict[str, Any], Field(description="Text or JSON form.", examples=["price > 100"])
+]
+Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
+
+
+class RequestBody(BaseModel):
+    """Refuses unknown members and values of the wrong type."""
+
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+
+class SubscriptionItem(RequestBody):
+    """A subscription, as in a file for `load`."""
+
+    id: str | None = None
+    expr: Expression
+    dialect: str | None = Field(None, description="The language of `expr`, if it is not the native one.")
+    owner: str | None = Field(None, description="Who is notified.")
+    valid_from: Time = None
+    valid_until: Time = None
+    metadata: dict[str, Any] | None = None
+    handle: int | None = Field(None, description="Ignored, so that the result of a GET can be sent back.")
+
+
+class Problem(BaseModel):
+    """An error (RFC 9457). Branch on `code`; the texts may change."""
+
+    title: str
+    status: int
+    detail: str
+    code: str
+    remedy: str | None = None
+
+
+class Finding(BaseModel):
+    """A likely mistake in a subscription."""
+
+    code: str
+    message: str
+
+
+class Stored(BaseModel):
+    """A subscription that is now durable."""
+
+    id: str
+    handle: int
+    clauses: int
+    never: bool = Field(description="It cannot match any event.")
+    warnings: list[Finding]
+    retained: dict[str, Any] | None = Field(None, description="`count` and `events`, or `error`.")
+
+
+class SubscriptionPage(BaseModel):
+    """Subscriptions, oldest first. A page may be short or empty without being the last."""
+
+    items: list[SubscriptionItem]
+    next: int | None = Field(description="Pass it as `after`; null on the last page.")
+
+
+class Refusal(Problem):
+    """An error that concerns only one item."""
+
+    index: int = Field(description="The item's position, from 0.")
+
+
+class Loaded(BaseModel):
+    """The result of a bulk load. The first 1,000 errors and warnings are listed."""
+
+    loaded: int
+    replaced: int
+    refused: int
+    errors: list[Refusal]
+    warnings: list[Finding]
+
+
+class Published(BaseModel):
+    """The result of publishing."""
+
+    event_count: int
+    match_count: int
+    matches: list[list[str]] | None = Field(None, description="For each event, the subscription ids.")
+    counts: list[int] | None = Field(None, description="For each event, the number of matches.")
+    refused: list[Refusal]
+
+
+def raw_body(item: dict[str, Any]) -> dict[str, Any]:
+    """Describe a body that the route reads itself: one item, an array or NDJSON."""
+    content = {
+        "application/json": {"schema": {"anyOf": [item, {"type": "array", "items": item}]}},
+        "application/x-ndjson": {"schema": {"type": "string"}},
+    }
+    return {"requestBody": {"required": True, "content": content}}

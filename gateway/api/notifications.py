@@ -1,0 +1,77 @@
+"""Notifications as Server-Sent Events, and durable receivers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncGenerator
+from typing import Annotated
+
+from fastapi import APIRouter, Header, Query, Request, Response
+from fastapi.responses import StreamingResponse
+from starlette.types import Send
+
+from pubsub_cluster.gateway.api import listening
+from pubsub_cluster.gateway.http.callers import CurrentCaller
+from pubsub_cluster.language.errors import UnknownIdError
+from pubsub_cluster.protocol.messages import WINDOW_DEFAULT
+
+WINDOW_MAX = 10_000
+Name = Annotated[str, Query(min_length=1)]
+EventId = Annotated[
+    str, Header(pattern=r"^([0-9a-f]{1,16}(-[0-9]{1,18}){1,2})?$", description="The last event processed.")
+]
+router = APIRouter(prefix="/v1/notifications", tags=["notifications"])
+
+
+class EventStream(StreamingResponse):
+    """Streams encoded events, and closes their generator as soon as the reader leaves."""
+
+    media_type = "text/event-stream"
+
+    def __init__(self, events: AsyncGenerator[bytes, None], status_code: int = 200) -> None:
+        super().__init__(events, status_code, {"X-Accel-Buffering": "no"})  # for nginx
+        self._events = events
+
+    async def stream_response(self, send: Send) -> None:
+        """Send the events."""
+        async with contextlib.aclosing(self._events):
+            await super().stream_response(send)
+
+
+@router.get("", response_class=EventStream)
+async def listen(
+    request: Request,
+    caller: CurrentCaller,
+    owner: Name,
+    durable: Annotated[
+        str, Query(min_length=1, description="A durable receiver, created on first use.")
+    ] = "",
+    window: Annotated[int, Query(ge=1, le=WINDOW_MAX)] = WINDOW_DEFAULT,
+    last_event_id: EventId = "",
+) -> Response:
+    """Stream the events that an owner's subscriptions match, resuming after `Last-Event-ID`.
+
+    For a durable receiver that header also acknowledges, and the stream ends after `window` notifications.
+    """
+    feeds: listening.Feeds = request.app.state.feeds
+    if not durable:
+        feed = await feeds.live(caller, owner)
+        return EventStream(feed.read(feed.position_after(last_event_id) if last_event_id else feed.end))
+    if last_event_id:
+        await listening.acknowledge(caller, owner, durable, last_event_id)
+    return EventStream((await feeds.durable(caller, owner, durable, window)).read(0))
+
+
+@router.post("/ack", status_code=204)
+async def acknowledge(caller: CurrentCaller, owner: Name, durable: Name, last_event_id: EventId) -> Response:
+    """Acknowledge a durable receiver's notifications without reconnecting."""
+    await listening.acknowledge(caller, owner, durable, last_event_id)
+    return Response(status_code=204)
+
+
+@router.delete("", status_code=204)
+async def forget(caller: CurrentCaller, owner: Name, durable: Name) -> Response:
+    """Remove a durable receiver and its queue."""
+    if not await caller.client.forget(owner, durable):
+        raise UnknownIdError("the owner has no such durable receiver", seen=durable)
+    return Response(status_code=204)

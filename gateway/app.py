@@ -1,0 +1,79 @@
+"""Assembles the HTTP application."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+from fastapi import FastAPI
+from fastapi.exceptions import RequestValidationError
+from fastapi.responses import FileResponse
+from fastapi.staticfiles import StaticFiles
+from starlette.exceptions import HTTPException
+
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.api import checks, events, notifications, operations, subscriptions
+from pubsub_cluster.gateway.api.listening import Feeds
+from pubsub_cluster.gateway.api.models import Problem
+from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
+from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
+
+STATIC_DIR = Path(__file__).parent / "console" / "static"
+_PROBLEM = {
+    "description": "An error. 429 and 503 come with Retry-After.",
+    "content": {PROBLEM_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}},
+}
+
+
+class _Application(FastAPI):
+    def openapi(self) -> dict[str, Any]:
+        """Add what the middleware does, which FastAPI cannot see."""
+        document = super().openapi()
+        document["security"] = [{"token": []}]
+        document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+        document["components"]["schemas"]["Problem"] = Problem.model_json_schema()
+        return document
+
+
+def create_app(data_dir: Path) -> FastAPI:
+    """Return the gateway of the cluster on a data directory."""
+    app = _Application(
+        title="pubsub-cluster",
+        version="1",
+        openapi_url="/v1/openapi.json",
+        docs_url=None,  # both viewers load scripts from a CDN
+        redoc_url=None,
+        redirect_slashes=False,
+        lifespan=_lifespan,
+        responses={"4XX": _PROBLEM, "5XX": _PROBLEM},
+        generate_unique_id_function=lambda route: route.name,
+    )
+    app.state.data_dir = data_dir
+    app.state.callers = Callers(data_dir)
+    app.state.feeds = Feeds()
+    app.state.evaluation_lock = asyncio.Lock()
+    app.add_middleware(GatewayMiddleware, callers=app.state.callers)
+    for kind in (HTTPException, RequestValidationError):
+        app.add_exception_handler(kind, handle_framework_error)
+    for module in (events, subscriptions, notifications, checks, operations):
+        app.include_router(module.router)
+    app.add_api_route("/", _index, name="index", include_in_schema=False)
+    app.mount(STATIC_PATH, StaticFiles(directory=STATIC_DIR), name="static")
+    return app
+
+
+async def _index() -> FileResponse:
+    return FileResponse(STATIC_DIR / "index.html")
+
+
+@contextlib.asynccontextmanager
+async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
+    # This client has every right, so it must never carry a caller's request.
+    async with AsyncClient(app.state.data_dir) as app.state.owner_client:
+        app.state.readiness = operations.Readiness(app.state.owner_client)
+        yield
+        await app.state.callers.close()

@@ -1,0 +1,1 @@
+"""The web console. The files in ``static`` are served without authentication."""

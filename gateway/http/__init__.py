@@ -1,0 +1,1 @@
+"""What all routes share: authentication, limits, idempotency and errors. Start with `middleware`."""

@@ -1,0 +1,86 @@
+"""Replays the response to a request that repeats an ``Idempotency-Key``."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Awaitable, Callable
+from typing import Annotated, NamedTuple
+
+from fastapi import Header, Request
+from starlette.types import Message, Send
+
+from pubsub_cluster.language.errors import CallerError
+
+RESPONSES_MAX = 16_384
+RESPONSES_SIZE_BYTES_MAX = 32 << 20
+KEY_PATTERN = r"^[ -~]{1,255}$"
+
+IdempotencyKey = Annotated[
+    str, Header(pattern=KEY_PATTERN, description="A retry with the same key gets the first response.")
+]
+
+
+class _Stored(NamedTuple):
+    fingerprint: int
+    start: Message
+    body: bytes
+
+
+class ResponseCache:
+    """Recent successful responses, by account and key. A failed request may be tried again."""
+
+    def __init__(self) -> None:
+        self._stored: dict[tuple[str, str], _Stored] = {}
+        self._running: set[tuple[str, str]] = set()
+        self._size_bytes = 0
+
+    async def respond(
+        self, request: Request, body: bytes, run: Callable[[Send], Awaitable[None]], send: Send
+    ) -> None:
+        """Send the stored response, or call `run` and store what it sends."""
+        name = request.headers["idempotency-key"]
+        if not re.fullmatch(KEY_PATTERN, name):
+            raise CallerError(
+                "invalid Idempotency-Key", seen=name, limit="1 to 255 printable ASCII characters"
+            )
+        key = repr(request.state.caller.identity), name
+        target = request.method, request.scope["path"], request.scope["query_string"]
+        fingerprint = hash((target, len(body), zlib.crc32(body)))
+        if key in self._running:
+            raise CallerError(
+                "a request with this Idempotency-Key is in progress", seen=name, status=409, retry_after_s=1
+            )
+        if (stored := self._stored.get(key)) is None:
+            stored = await self._record(key, fingerprint, run)
+            await send(stored.start)
+        elif stored.fingerprint == fingerprint:
+            await send(
+                {**stored.start, "headers": [*stored.start["headers"], (b"idempotent-replayed", b"true")]}
+            )
+        else:
+            raise CallerError(
+                "this Idempotency-Key was used for a different request", seen=name, remedy="Use a new key."
+            )
+        await send({"type": "http.response.body", "body": stored.body})
+
+    async def _record(
+        self, key: tuple[str, str], fingerprint: int, run: Callable[[Send], Awaitable[None]]
+    ) -> _Stored:
+        messages: list[Message] = []
+
+        async def collect(message: Message) -> None:
+            messages.append(message)
+
+        self._running.add(key)
+        try:
+            await run(collect)
+        finally:
+            self._running.remove(key)
+        stored = _Stored(fingerprint, messages[0], b"".join(one.get("body", b"") for one in messages[1:]))
+        if stored.start["status"] < 300 and len(stored.body) <= RESPONSES_SIZE_BYTES_MAX // 4:
+            self._stored[key] = stored
+            self._size_bytes += len(stored.body)
+            while len(self._stored) > RESPONSES_MAX or self._size_bytes > RESPONSES_SIZE_BYTES_MAX:
+                self._size_bytes -= len(self._stored.pop(next(iter(self._stored))).body)
+        return stored

@@ -1,0 +1,123 @@
+"""The steps around every route: authenticate, read the body, deduplicate, report errors and count.
+
+A path needs a token unless it is listed here, so a new route is never open by accident.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from functools import partial
+
+from starlette.requests import ClientDisconnect, Request
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from pubsub_cluster.gateway.http import metrics
+from pubsub_cluster.gateway.http.bodies import BodyBudget, Exchange
+from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.idempotency import ResponseCache
+from pubsub_cluster.gateway.http.responses import problem_response
+from pubsub_cluster.language.errors import AuthenticationError, ClusterError, PubSubError
+
+OPEN_PATHS = frozenset({"/", "/favicon.ico", "/healthz", "/readyz", "/v1/login"})  # login checks its code
+STATIC_PATH = "/static"
+OPEN_BODY_BYTES_MAX = 1 << 10
+BULK_BODY_BYTES_MAX = 64 << 20
+PUBLISHER_VERIFIED_S = 1.0
+SECURITY_HEADERS = (
+    (
+        b"content-security-policy",
+        b"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+        b"base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    (b"x-content-type-options", b"nosniff"),
+    (b"referrer-policy", b"no-referrer"),
+    (b"cache-control", b"no-store"),
+)
+log = logging.getLogger("pubsub_cluster.gateway")
+
+
+class GatewayMiddleware:
+    """ASGI middleware; routes find their caller in ``request.state``."""
+
+    def __init__(self, app: ASGIApp, callers: Callers) -> None:
+        self._app, self._callers = app, callers
+        self._budget = BodyBudget()
+        self._responses = ResponseCache()
+        metrics.BUFFERED.labels("bodies").set_function(lambda: self._budget.used_bytes)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        started_s, has_responded = time.monotonic(), False
+
+        async def respond(message: Message) -> None:
+            nonlocal has_responded
+            if message["type"] == "http.response.start":
+                has_responded = True
+                message = {**message, "headers": [*message["headers"], *SECURITY_HEADERS]}
+                route = getattr(scope.get("route"), "name", None) or "none"
+                metrics.RESPONSES.labels(route, message["status"]).inc()
+                metrics.DURATION.labels(route).observe(time.monotonic() - started_s)
+            await exchange.write(send, message)
+
+        with Exchange(self._budget) as exchange:
+            try:
+                await self._serve(Request(scope, receive), exchange, respond)
+            except ClientDisconnect:
+                pass
+            except Exception as error:
+                if has_responded:
+                    log.info("a response was cut off: %r", error)
+                else:
+                    await problem_response(_reportable(error))(scope, receive, respond)
+
+    async def _serve(self, request: Request, exchange: Exchange, send: Send) -> None:
+        path = request.scope["path"]
+        if path in OPEN_PATHS or path.startswith(f"{STATIC_PATH}/"):
+            await self._route(request, await exchange.read(request, OPEN_BODY_BYTES_MAX), send)
+            return
+        has_key = request.method != "GET" and "idempotency-key" in request.headers
+        # A plain publish always reaches the coordinator, which checks the token; this saves a round trip.
+        age_s_max = PUBLISHER_VERIFIED_S if path == "/v1/events" and not has_key else 0.0
+        async with self._callers.use(_bearer_token(request), age_s_max) as caller:
+            request.state.caller = caller
+            size_bytes_max = (await caller.limits()).batch_size_bytes_max
+            if path == "/v1/subscriptions":
+                size_bytes_max = max(size_bytes_max, BULK_BODY_BYTES_MAX)
+            body = await exchange.read(request, size_bytes_max)
+            if has_key:
+                await self._responses.respond(request, body, partial(self._route, request, body), send)
+            else:
+                await self._route(request, body, send)
+
+    async def _route(self, request: Request, body: bytes, send: Send) -> None:
+        unread: list[Message] = [{"type": "http.request", "body": body}]
+
+        async def receive() -> Message:
+            return unread.pop() if unread else await request.receive()
+
+        # `curl -d` labels JSON as a form. Without cookies, ignoring the label allows no cross-site request.
+        headers = [header for header in request.scope["headers"] if header[0] != b"content-type"]
+        request.scope["headers"] = [*headers, (b"content-type", b"application/json")]
+        await self._app(request.scope, receive, send)
+
+
+def _bearer_token(request: Request) -> str:
+    scheme, _, token = request.headers.get("authorization", "").partition(" ")
+    if scheme.lower() != "bearer" or not token.strip():
+        raise AuthenticationError(
+            "the request has no bearer token",
+            remedy="Send `Authorization: Bearer TOKEN`. Get a token with `pubsub-cluster login --token`.",
+        )
+    return token.strip()
+
+
+def _reportable(error: Exception) -> PubSubError:
+    if isinstance(error, PubSubError):
+        return error.detached()
+    log.error("a request failed", exc_info=error)
+    return ClusterError(
+        "the request failed", remedy="This is a bug; please report it with the log.", status=500
+    )

@@ -1,0 +1,74 @@
+"""Entry point of the gateway process, which `coordinator.gateway_process` starts with a listening socket."""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import socket
+import sys
+import warnings
+from pathlib import Path
+
+from prometheus_client import disable_created_metrics
+
+from pubsub_cluster.language.user_warnings import PubSubWarning
+from pubsub_cluster.system.log_setup import configure_logging
+from pubsub_cluster.system.process import tie_to_parent
+
+DRAIN_S_MAX = 1
+SWITCH_INTERVAL_S = 0.0005  # how long a preview's thread may keep the event loop waiting
+
+
+def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | None) -> None:
+    """Serve until SIGTERM."""
+    # Imported late: until the process is tied to its parent, it could outlive it and keep the port.
+    import uvicorn
+
+    from pubsub_cluster.gateway.app import create_app
+    from pubsub_cluster.gateway.http.connections import IDLE_S_MAX, LimitedProtocol
+
+    app = create_app(data_dir)
+
+    class Server(uvicorn.Server):
+        async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+            app.state.feeds.close()  # uvicorn waits for open responses
+            await super().shutdown(sockets)
+
+    config = uvicorn.Config(
+        app,
+        loop="asyncio",
+        http=LimitedProtocol,
+        ws="none",
+        log_config=None,
+        log_level="error",  # its warnings are about clients' mistakes, and have no rate limit
+        access_log=False,
+        server_header=False,
+        proxy_headers=False,
+        timeout_keep_alive=IDLE_S_MAX,
+        timeout_graceful_shutdown=DRAIN_S_MAX,
+        ssl_certfile=cert,
+        ssl_keyfile=key,
+    )
+    gc.freeze()
+    Server(config).run([listener])
+
+
+def main() -> None:
+    """Run the gateway."""
+    parser = argparse.ArgumentParser(prog="pubsub_cluster.gateway.process")
+    parser.add_argument("--data", type=Path, required=True)
+    parser.add_argument("--socket-fd", type=int, required=True)
+    parser.add_argument("--parent", type=int, required=True)
+    parser.add_argument("--cert")
+    parser.add_argument("--key")
+    options = parser.parse_args()
+    tie_to_parent(options.parent)
+    configure_logging("gateway")
+    warnings.simplefilter("ignore", PubSubWarning)  # the responses carry them
+    disable_created_metrics()  # type: ignore[no-untyped-call]
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    serve(options.data, socket.socket(fileno=options.socket_fd), options.cert, options.key)
+
+
+if __name__ == "__main__":
+    main()

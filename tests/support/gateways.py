@@ -1,0 +1,59 @@
+"""HTTP clients for a `Cluster(http=...)`, and a reader of Server-Sent Events."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+import httpx
+
+from pubsub_cluster import Cluster
+
+ALL_ROLES = ("publisher", "subscriber", "operator")
+
+
+class ServerEvent(NamedTuple):
+    kind: str
+    id: str | None
+    data: Any
+
+
+def http_client(url: str, token: str | None) -> httpx.Client:
+    headers = {} if token is None else {"Authorization": f"Bearer {token}"}
+    # Plain HTTP needs no certificates, and loading them is slow.
+    return httpx.Client(base_url=url, headers=headers, timeout=90, trust_env=False, verify=False)
+
+
+def tenant_client(
+    cluster: Cluster, tenant: str | None = None, roles: Iterable[str] = ALL_ROLES, owner: str | None = None
+) -> httpx.Client:
+    """Return the client of a new account, by default in a new tenant."""
+    name = os.urandom(6).hex()
+    with cluster.client() as client:
+        account = client.account_add(name, roles=roles, tenant=tenant or name, owner=owner)
+    return http_client(cluster.started["http"]["url"], account["token"])
+
+
+def server_events(lines: Iterable[str]) -> Iterator[ServerEvent]:
+    fields: dict[str, str] = {}
+    for line in lines:
+        name, _, value = line.partition(": ")
+        fields[name] = value
+        if not line:
+            if "data" in fields:
+                yield ServerEvent(
+                    fields.get("event", "message"), fields.get("id"), json.loads(fields["data"])
+                )
+            fields = {}
+
+
+@contextlib.contextmanager
+def listening(
+    http: httpx.Client, last_id: str | None = None, **params: Any
+) -> Iterator[Iterator[ServerEvent]]:
+    headers = {"Last-Event-ID": last_id} if last_id else {}
+    with http.stream("GET", "/v1/notifications", params=params, headers=headers) as response:
+        yield server_events(response.raise_for_status().iter_lines())
