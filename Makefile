@@ -3,7 +3,7 @@
 #   make demo    install and run the flights demonstration       make test     the quick tests
 #   make test-all             make test, then make test-long: Spark, restarts, faults, benchmarks, the papers' matchers
 #   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
-#   make faults MINUTES=2     kill processes of a cluster under load, check every answer
+#   make faults MINUTES=2     kill processes of a cluster under load in three tenants, check every answer; or KILLS=500
 #   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
@@ -79,7 +79,7 @@ slow: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m slow $(PYTEST_FLAGS)
 
 faults: $(VENV)/.installed-dev
-	$(BIN)/python tests/faults/run.py --minutes $(MINUTES)
+	$(BIN)/python tests/faults/run.py --minutes $(MINUTES) $(addprefix --kills=,$(KILLS))
 
 MINUTES ?= 2
 
@@ -89,9 +89,9 @@ fuzz: $(VENV)/.installed-dev
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
 
 durable-faults: $(VENV)/.installed-dev
-	$(BIN)/python tests/faults/durable.py --kills $(KILLS)
+	$(BIN)/python tests/faults/durable.py --kills $(or $(KILLS),$(DURABLE_KILLS))
 
-KILLS ?= 50,50
+DURABLE_KILLS := 50,50
 
 PEERS_FLAGS ?= --keep
 

@@ -95,6 +95,7 @@ class Killer:
         self.named: Counter[str] = Counter()
         self.restart_s: list[float] = []
         self._points_dir = points_dir
+        self._misses: Counter[str] = Counter()  # in a row, by instant: each shortens the next wait for it
         self._draw = draw
         self._breach = breach
 
@@ -134,12 +135,15 @@ class Killer:
         path.touch()
         start_s = time.monotonic()
         nudged = False
-        while path.exists() and time.monotonic() < start_s + POINT_WAIT_S:
+        name = point.partition(".")[2]
+        wait_s = max(POINT_WAIT_S / 4 ** self._misses[name], 2 * NUDGE_AFTER_S)
+        while path.exists() and time.monotonic() < start_s + wait_s:
             time.sleep(0.002)
             if not nudged and time.monotonic() > start_s + NUDGE_AFTER_S:
                 nudged = True
-                self._nudge(point.partition(".")[2])
+                self._nudge(name)
         pid = _taken_by(path)
+        self._misses[name] = self._misses[name] + 1 if pid is None else 0
         if pid is None:
             return False
         self._count(kind, pid, point)

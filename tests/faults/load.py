@@ -31,6 +31,7 @@ from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.client.pending import Pending
 from pubsub_cluster.language.errors import (
+    AuthenticationError,
     ClusterError,
     DuplicateIdError,
     PoisonBatchError,
@@ -53,6 +54,7 @@ RESIZE_PAUSE_S_MAX = 12.0
 RETAINED_SHARE = 0.3
 RETAINED_S = 8.0
 BACKUP_PAUSE_S_MAX = 6.0
+ROTATION_PAUSE_S = 1.0
 
 
 class _Sent(NamedTuple):
@@ -76,6 +78,8 @@ class Load:
     model : CatalogueModel
     expressions : list of str
     events : list of dict
+    login : dict
+        Arguments of `Client` for this tenant; empty for the owner, who also administers the cluster.
     pause_s : float
         Of a publisher between batches, of a churner between requests: a machine has other work too.
     counts : Counter
@@ -89,7 +93,8 @@ class Load:
     expressions: list[str]
     events: list[dict[str, Any]]
     kills: Mapping[str, int]
-    pause_s: float = 0.03
+    login: dict[str, Any] = field(default_factory=dict)
+    pause_s: float = 0.05
     counts: Counter[str] = field(default_factory=Counter)
     stopping: threading.Event = field(default_factory=threading.Event)
     retained: RetainedModel = field(init=False)
@@ -103,6 +108,14 @@ class Load:
     def __post_init__(self) -> None:
         self.retained = RetainedModel(self.model, self.count, self._lives)
 
+    def connect(self, **options: Any) -> Client:
+        """Return a client of this load's tenant."""
+        return Client(self.data_dir, timeout_s=PATIENCE_S, **self.login, **options)
+
+    def _check_own(self, event: dict[str, Any]) -> None:
+        if event["of"] != self.events[0]["of"]:
+            self.model.breach(f"the tenant {self.events[0]['of']} was sent {event}")
+
     def _lives(self) -> int:
         """Count the deaths that cost retained events."""
         return self.kills[COORDINATOR] + self.kills[RETAINER]
@@ -115,9 +128,11 @@ class Load:
         ]
         jobs += [(self._publish, (idx, random.Random(f"p{idx}-{seed}"))) for idx in range(publishers)]
         jobs += [(self._churn, (idx, random.Random(f"c{idx}-{seed}"))) for idx in range(churners)]
-        if with_resizes:
+        if with_resizes and not self.login:
             jobs.append((self._resize, (random.Random(f"r-{seed}"),)))
-        jobs.append((self._back_up, (random.Random(f"b-{seed}"),)))
+        if not self.login:
+            jobs.append((self._rotate, ()))
+            jobs.append((self._back_up, (random.Random(f"b-{seed}"),)))
         for job, arguments in jobs:
             thread = threading.Thread(target=self._guarded, args=(job, arguments), daemon=True)
             thread.start()
@@ -166,7 +181,7 @@ class Load:
     def _publish(self, number: int, draw: random.Random) -> None:
         publisher = f"publisher{number}"
         sent = 0
-        with Client(self.data_dir, timeout_s=PATIENCE_S, publisher=publisher) as client:
+        with self.connect(publisher=publisher) as client:
             _wait_for_cluster(client)
             under_way: deque[_Sent] = deque()
             while not self.stopping.is_set():
@@ -258,7 +273,7 @@ class Load:
         second = self._answered(client, sent, matches, True)
         if second.version == answer.version and np.array_equal(second.handles, answer.handles):
             return
-        with Client(self.data_dir, timeout_s=PATIENCE_S) as fresh:
+        with self.connect() as fresh:
             _wait_for_cluster(fresh)
             if fresh.hello()["life"] == sent.life:
                 self.model.breach(f"batch {sent.batch_id} was published again and answered differently")
@@ -268,7 +283,7 @@ class Load:
     def _churn(self, number: int, draw: random.Random) -> None:
         live: dict[str, int] = {}
         ids = [f"s{number}.{idx}" for idx in range(IDS_PER_CHURNER)]
-        with Client(self.data_dir, timeout_s=PATIENCE_S) as client:
+        with self.connect() as client:
             _wait_for_cluster(client)
             self._change(client, Op.SUBSCRIBE, draw.sample(ids, IDS_PER_CHURNER // 2), live, draw)
             while not self.stopping.is_set():
@@ -278,7 +293,7 @@ class Load:
                 size = min(len(among), draw.choice((1, 1, 5, CHANGES_PER_REQUEST_MAX)))
                 if size:
                     self._change(client, op, draw.sample(among, size), live, draw)
-                if draw.random() < 0.05:
+                if draw.random() < 0.1 and not self.login:
                     client.tune_now()  # so that generations are built and swapped all the time
                 client.receive(self.pause_s * draw.random() * 2)
 
@@ -320,6 +335,8 @@ class Load:
             live[name] = one
             if op is Op.SUBSCRIBE and not isinstance(result, PubSubError):
                 self.retained.judge(one, result.get("retained"), asked)
+                for found in result.get("retained", {}).get("events", ()):
+                    self._check_own(found["event"])
             if op is Op.SUBSCRIBE and not isinstance(result, PubSubError):
                 self.model.handle_given(name, int(result["handle"]))
 
@@ -327,7 +344,7 @@ class Load:
 
     def _resize(self, draw: random.Random) -> None:
         """Change the number of workers now and then; a resize that a death has ended is not repeated."""
-        with Client(self.data_dir, timeout_s=PATIENCE_S) as client:
+        with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * RESIZE_PAUSE_S_MAX):
                 try:
@@ -336,10 +353,30 @@ class Load:
                 except ClusterError:
                     self.count("resizes refused")  # the last one is not over
 
+    def _rotate(self) -> None:
+        """Rotate an account again and again; whoever dies, only its latest token may work."""
+        with self.connect() as client:
+            _wait_for_cluster(client)
+            new = client.account_add("rotated", roles=["publisher"])["token"]
+            while not self.stopping.is_set():
+                old, new = new, client.account_rotate("rotated")["token"]
+                self.stopping.wait(ROTATION_PAUSE_S)
+                if self._is_accepted(old) or not self._is_accepted(new):
+                    self.model.breach("an acknowledged rotation was undone")
+                self.count("accounts rotated")
+
+    def _is_accepted(self, token: str) -> bool:
+        try:
+            with self.connect(token=token) as client:
+                _wait_for_cluster(client)
+        except AuthenticationError:
+            return False
+        return True
+
     def _back_up(self, draw: random.Random) -> None:
         """Back up now and then; it fails only when a coordinator, or several keepers, died meanwhile."""
         path = self.data_dir.parent / "under_load.backup"
-        with Client(self.data_dir, timeout_s=PATIENCE_S) as client:
+        with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * BACKUP_PAUSE_S_MAX):
                 before = self.kills[COORDINATOR], self.kills[KEEPER]
@@ -355,23 +392,25 @@ class Load:
     # ---- the listener --------------------------------------------------------------------------
 
     def _listen(self) -> None:
-        with Client(self.data_dir, timeout_s=PATIENCE_S) as client:
+        with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.is_set():
                 for told in client.listen(LISTENED_OWNER, timeout_s=1.0):
                     self._told.append((time.monotonic(), told))
                     self.count("notifications")
+                    self._check_own(told.event)
                     if self.stopping.is_set():
                         break
 
     def _listen_durably(self) -> None:
         """Be a durable receiver, so that there is one; what it is told is judged in `durable.py`."""
-        with Client(self.data_dir, timeout_s=PATIENCE_S) as client:
+        with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.is_set():
                 with client.listen(LISTENED_OWNER, durable="faults", timeout_s=1.0) as told:
                     for notification in told:
                         self.count("durable notifications")
+                        self._check_own(notification.event)
                         if notification.dropped:
                             self.model.breach(f"a durable receiver lost something: {notification}")
                         if self.stopping.is_set():

@@ -1,11 +1,12 @@
 """Kill a cluster's processes under load and check everything that it says: ``make faults MINUTES=2``.
 
     python tests/faults/run.py --minutes 2
+    python tests/faults/run.py --kills 500                      (of all kinds together)
     python tests/faults/run.py --kills 500,100,100 --record     (workers, coordinators, tuners)
 
 Prints one line of counts. Ends with status 1, and says why, when a promise was broken: an acknowledged
-change lost or undone, a batch lost or answered otherwise than the naive matcher does, a process, a segment or
-a socket left behind. SIGUSR1 shows where its threads stand.
+change lost or undone, a batch lost or answered otherwise than the naive matcher does, anything shown to
+another tenant, or a process, segment or socket left behind. SIGUSR1 shows where its threads stand.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import statistics
 import sys
 import tempfile
@@ -24,18 +26,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
-from catalogue_model import (
-    EVENTS,
-    EXPRESSIONS,
-    Answer,
-    CatalogueModel,
-    random_events,
-    random_expressions,
-    truth_of,
-)
+from catalogue_model import Answer
 from killer import COORDINATOR, KEEPER, RETAINER, TUNER, WORKER, Killer
 from load import PATIENCE_S, Load
 from outcome import BREACHES_SHOWN, Outcome
+from tenant_loads import tenant_loads, total_counts
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks import record
@@ -50,6 +45,8 @@ KILLS_WANTED = {WORKER: 500, COORDINATOR: 100, TUNER: 100}
 CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
 those who do not come by their instant live on."""
+QUICK_CHANCES = {WORKER: 7, TUNER: 5, RETAINER: 4, COORDINATOR: 3, KEEPER: 1}
+"""For a total count: fewer workers, since each takes seconds to load its kernels."""
 COUNTS_SHOWN = (
     "batches answered",
     "events judged",
@@ -59,6 +56,7 @@ COUNTS_SHOWN = (
     "batches refused after two deaths",
     "resizes",
     "backups",
+    "accounts rotated",
     "retained events found",
     "retained events lost, said",
     "restores killed",
@@ -81,8 +79,12 @@ def endless(draw: random.Random) -> Iterator[str]:
         yield draw.choices(list(CHANCES), list(CHANCES.values()))[0]
 
 
-def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int]) -> Iterator[str]:
-    """Yield whom to kill until so many of each were."""
+def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int) -> Iterator[str]:
+    """Yield whom to kill until so many of each, or in all, were."""
+    if isinstance(wanted, int):
+        while killer.kills.total() < wanted:
+            yield draw.choices(list(QUICK_CHANCES), list(QUICK_CHANCES.values()))[0]
+        return
     while True:
         left = {kind: number - killer.kills[kind] for kind, number in wanted.items()}
         left = {kind: number for kind, number in left.items() if number > 0}
@@ -95,11 +97,11 @@ def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int]) -> It
 def run(
     seed: int,
     seconds: float | None = None,
-    kills: dict[str, int] | None = None,
+    kills: dict[str, int] | int | None = None,
     shards: int = 2,
     replicas: int = 1,
-    publishers: int = 2,
-    churners: int = 2,
+    publishers: int = 1,
+    churners: int = 1,
     with_resizes: bool = True,
     with_restores: bool = True,
 ) -> Outcome:
@@ -112,8 +114,9 @@ def run(
     points_dir.mkdir()
     before = os.environ.get(VARIABLE), session.SILENCE_S
     os.environ[VARIABLE], session.SILENCE_S = str(points_dir), CLIENT_SILENCE_S
-    expressions, events = random_expressions(draw, EXPRESSIONS), random_events(draw, EVENTS)
-    model = CatalogueModel(truth_of(expressions, events), outcome.breaches)
+    breach = outcome.breaches.append
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        listen = f"tcp://127.0.0.1:{probe.getsockname()[1]}"
     cluster = Cluster(
         base / "data",
         shards=shards,
@@ -121,40 +124,44 @@ def run(
         retune_interval_s=1.0,
         start_timeout_s=300.0,
         snapshot_after=SNAPSHOT_AFTER,
+        listen=listen,
     )
-    killer = Killer(cluster, points_dir, draw, model.breach)
-    load = Load(base / "data", model, expressions, events, killer.kills)
+    killer = Killer(cluster, points_dir, draw, breach)
+    loads: list[Load] = []
     try:
         cluster.start()
-        load.start(publishers, churners, seed, with_resizes)
+        loads = tenant_loads(cluster, draw, killer.kills, outcome.breaches)
+        for number, load in enumerate(loads):
+            load.start(publishers, churners, seed + number, with_resizes)
         plan = endless(draw) if kills is None else by_counts(draw, killer, kills)
-        _kill_for(plan, killer, load, draw, None if seconds is None else time.monotonic() + seconds)
-        load.stop()
-        load.judge()
-        load.retained.settle(after_s=0.0)  # nobody is killed any more, and all deaths are counted
-        if load.waiting:
-            model.breach(f"{load.waiting} answers could not be judged: some changes were never settled")
-        _judge_the_end(cluster, model, load)
+        _kill_for(plan, killer, loads, draw, None if seconds is None else time.monotonic() + seconds)
+        for load in loads:
+            load.stop()
+            load.judge()
+            load.retained.settle(after_s=0.0)  # nobody is killed any more, and all deaths are counted
+            if load.waiting:
+                breach(f"{load.waiting} answers could not be judged: some changes were never settled")
+        _judge_the_end(loads)
         if with_restores:
-            _restore_and_judge(cluster, killer, model, load, base / "at_the_end.backup")
+            _restore_and_judge(cluster, killer, loads, base / "at_the_end.backup")
         cluster.stop()
         cluster.start()  # what was acknowledged is there without any kill, too
-        _judge_the_end(cluster, model, load)
+        _judge_the_end(loads)
     except Exception as error:
-        model.breach(f"the run ended early: {type(error).__name__}: {error}")
+        breach(f"the run ended early: {type(error).__name__}: {error}")
     finally:
-        load.stopping.set()
+        for load in loads:
+            load.stopping.set()
         cluster.stop()
         os.environ.pop(VARIABLE)
         if before[0] is not None:
             os.environ[VARIABLE] = before[0]
         session.SILENCE_S = before[1]
     for left in _left_behind(cluster, points_dir):
-        model.breach(f"left behind: {left}")
+        breach(f"left behind: {left}")
     outcome.seconds = time.monotonic() - begin_s
     outcome.kills, outcome.named, outcome.restart_s = killer.kills, killer.named, killer.restart_s
-    outcome.counts = load.counts
-    outcome.counts["answers in doubt, settled"] = model.in_doubt
+    outcome.counts = total_counts(loads)
     if outcome.breaches:
         sys.stderr.write(f"the data directory is kept: {base}\n")
     else:
@@ -163,19 +170,22 @@ def run(
 
 
 def _kill_for(
-    plan: Iterator[str], killer: Killer, load: Load, draw: random.Random, until_s: float | None
+    plan: Iterator[str], killer: Killer, loads: list[Load], draw: random.Random, until_s: float | None
 ) -> None:
-    _wait_for_progress(load)
+    for load in loads:
+        _wait_for_progress(load)
     for kind in plan:
         if until_s is not None and time.monotonic() >= until_s:
             break
         if killer.kill(kind) and draw.random() >= HURRY:
-            _wait_for_progress(load)
-        load.judge()
-        if len(load.model.breaches) >= BREACHES_SHOWN:
+            _wait_for_progress(draw.choice(loads))
+        for load in loads:
+            load.judge()
+        if len(loads[0].model.breaches) >= BREACHES_SHOWN:
             break  # more would tell nothing new
         time.sleep(draw.random() * 0.1)
-    _wait_for_progress(load)
+    for load in loads:
+        _wait_for_progress(load)
 
 
 def _wait_for_progress(load: Load) -> None:
@@ -193,10 +203,15 @@ def _wait_for_progress(load: Load) -> None:
         load.judge()
 
 
-def _judge_the_end(cluster: Cluster, model: CatalogueModel, load: Load) -> None:
+def _judge_the_end(loads: list[Load]) -> None:
+    for load in loads:
+        _judge_tenant(load)
+
+
+def _judge_tenant(load: Load) -> None:
     """Every event of the pool against every subscription, and every id by name."""
-    events = np.arange(len(load.events))
-    with cluster.client(timeout_s=PATIENCE_S, publisher="at the end") as client:
+    events, model = np.arange(len(load.events)), load.model
+    with load.connect(publisher="at the end") as client:
         found = client.publish(load.events, ids=True)
         assert found.offsets is not None and found.handles is not None and found.ids is not None
         model.judge(
@@ -209,20 +224,18 @@ def _judge_the_end(cluster: Cluster, model: CatalogueModel, load: Load) -> None:
         for name, told in zip(gone, client.describe_many(gone), strict=True):
             if not isinstance(told, PubSubError):
                 model.breach(f"removed, and there again: {name}: {told}")
-        count = client.status()["subscriptions"]
+        count = len(list(client.subscriptions()))
         if count != len(live):
-            model.breach(f"the cluster has {count} subscriptions, {len(live)} are acknowledged")
+            model.breach(f"a tenant has {count} subscriptions, {len(live)} are acknowledged")
 
 
-def _restore_and_judge(
-    cluster: Cluster, killer: Killer, model: CatalogueModel, load: Load, path: Path
-) -> None:
+def _restore_and_judge(cluster: Cluster, killer: Killer, loads: list[Load], path: Path) -> None:
     """Restore what there is, again and again, somebody dying at it: nothing may have changed by it."""
     for _ in range(RESTORES):
         with cluster.client(timeout_s=PATIENCE_S) as client:
             client.backup(path)
-        load.counts["restores killed"] += killer.restore(path)
-        _judge_the_end(cluster, model, load)
+        loads[0].counts["restores killed"] += killer.restore(path)
+        _judge_the_end(loads)
 
 
 def _left_behind(cluster: Cluster, points_dir: Path) -> list[str]:
@@ -272,7 +285,7 @@ def main() -> int:
     faulthandler.register(signal.SIGUSR1)  # where does it stand?
     parser = argparse.ArgumentParser(description="Kill a cluster's processes under load; check every answer.")
     parser.add_argument("--minutes", type=float, default=2.0)
-    parser.add_argument("--kills", help="workers,coordinators,tuners: until so many were killed")
+    parser.add_argument("--kills", help="a total, or workers,coordinators,tuners: until so many were killed")
     parser.add_argument("--seed", type=int, default=None)
     parser.add_argument("--shards", type=int, default=2)
     parser.add_argument("--replicas", type=int, default=1)
@@ -282,7 +295,9 @@ def main() -> int:
     kills = None
     if options.kills:
         numbers = [int(number) for number in options.kills.split(",")]
-        kills = dict(zip((WORKER, COORDINATOR, TUNER), numbers, strict=True))
+        kills = (
+            numbers[0] if len(numbers) == 1 else dict(zip((WORKER, COORDINATOR, TUNER), numbers, strict=True))
+        )
     seconds = None if kills else options.minutes * 60.0
     outcome = run(seed, seconds, kills, options.shards, options.replicas)
     print(outcome.line())
