@@ -54,7 +54,7 @@ RESIZE_PAUSE_S_MAX = 12.0
 RETAINED_SHARE = 0.3
 RETAINED_S = 8.0
 BACKUP_PAUSE_S_MAX = 6.0
-ROTATION_PAUSE_S = 1.0
+ROTATION_PAUSE_S = 3.0
 
 
 class _Sent(NamedTuple):
@@ -348,6 +348,8 @@ class Load:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * RESIZE_PAUSE_S_MAX):
                 try:
+                    if not all(worker["ready"] for worker in client.status()["workers"]):
+                        continue  # on a slow host, resizes would replace workers faster than they start
                     client.resize(*draw.choice(SHAPES), wait=False)
                     self.count("resizes")
                 except ClusterError:

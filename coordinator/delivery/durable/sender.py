@@ -144,6 +144,14 @@ class DurableSender:
         """Notify a connection that it is detached from a receiver."""
         self._offer(identity, notify_frames({**_header(receiver, "", "", []), "ended": why}))
 
+    def is_gone(self, receiver: Receiver, identity: bytes) -> bool:
+        """Send a connection an empty push; return whether it is closed."""
+        try:
+            self._send(identity, notify_frames(_header(receiver, "", "", [])))
+        except ConnectionError:
+            return True
+        return False
+
     def sweep(self) -> None:
         """Send empty pushes to detect closed connections."""
         for receiver in self._outbox.receivers.connected():

@@ -172,9 +172,11 @@ class DurableService:
             self._sender.wake(receiver)
 
     def _connected(self, receiver: Receiver, identity: bytes, window: int) -> dict[str, Any]:
-        before = self.outbox.receivers.connect(receiver, identity, window)
-        if before is not None:
-            self._sender.end(receiver, before, "taken_over")
+        # After a reconnect, the request on the closed connection may be read later than its repetition.
+        if receiver.identity in (None, identity) or not self._sender.is_gone(receiver, identity):
+            before = self.outbox.receivers.connect(receiver, identity, window)
+            if before is not None:
+                self._sender.end(receiver, before, "taken_over")
         self._sender.wake(receiver)
         names = {"owner": unqualified(receiver.owner), "durable": receiver.name}
         return {**names, "number": receiver.number, "sequence": receiver.acked + 1}
