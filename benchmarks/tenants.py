@@ -1,0 +1,171 @@
+"""The cost of tenants and of CURVE: ``python -m pubsub_cluster.benchmarks.tenants``.
+
+Each variant is a cluster with one worker and the SERVICE rules. Variants take turns, with one request in
+flight, and every event's match count is checked.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import random
+import socket
+import statistics
+import sys
+import time
+from collections import defaultdict
+
+import numpy as np
+import orjson
+import psutil
+
+from pubsub_cluster.benchmarks.workloads.service import LEVELS, REGIONS, SERVICES, WORDS
+from pubsub_cluster.client.transport.credentials import login_for
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+
+TIMEOUT_S = 300.0
+REQUESTS = {1_000: 200, 1: 1_000}  # per round, by batch size
+CURVE_SUBSCRIPTIONS = 10_000
+
+
+class Variant:
+    """A cluster whose subscriptions are dealt out to `tenants`, and its client."""
+
+    def __init__(
+        self, stack: contextlib.ExitStack, tenants: list[str], count: int, transport: str = "local"
+    ) -> None:
+        endpoint = None if transport == "local" else _free_endpoint()
+        cluster = stack.enter_context(Cluster(listen=endpoint, pin=False, durability="normal"))
+        owner = stack.enter_context(cluster.client(timeout_s=TIMEOUT_S))
+        key = owner.account_add("bench", roles=["publisher", "subscriber"]) if transport == "curve" else None
+        self._client = stack.enter_context(
+            cluster.client(endpoint=endpoint, credentials=key, timeout_s=TIMEOUT_S)
+        )
+        self._tenants, self._turn = tenants, 0
+        draw = random.Random(1)
+        self._events = [_event(draw) for _ in range(max(REQUESTS))]
+        self._expected = {self._next_tenant(): self._subscribe(draw, count // len(tenants)) for _ in tenants}
+        self._processes = [
+            psutil.Process(one["pid"]) for one in (cluster.started, *cluster.started["workers"])
+        ]
+        self.run(max(REQUESTS))  # gives the tuner a sample
+        generation = owner.tune_now()["generation"]
+        deadline_s = time.monotonic() + TIMEOUT_S
+        while (
+            (now := owner.status())["generation"] == generation
+            or now["delta_rows"]
+            or now["tuner"]["building"]
+        ):
+            if time.monotonic() > deadline_s:
+                raise TimeoutError("the index was not built")
+            time.sleep(0.2)
+
+    def run(self, batch_size: int) -> tuple[float, float]:
+        """Publish one round; return elapsed and CPU (client, coordinator, worker) microseconds per event."""
+        documents = [orjson.dumps(event) for event in self._events]
+        firsts = range(0, len(documents), batch_size)
+        batches = {
+            first: payload_from_documents("json", documents[first : first + batch_size]) for first in firsts
+        }
+        answers = []
+        started_s, cpu_s = time.perf_counter(), self._cpu_s()
+        for number in range(REQUESTS[batch_size]):
+            first = firsts[number % len(firsts)]
+            answers.append((self._next_tenant(), first, self._client.publish(batches[first]).counts))
+        elapsed_s, cpu_s = time.perf_counter() - started_s, self._cpu_s() - cpu_s
+        for tenant, first, counts in answers:
+            if counts is None or not np.array_equal(
+                counts, self._expected[tenant][first : first + batch_size]
+            ):
+                raise AssertionError(f"wrong matches for the tenant {tenant}")
+        scale = 1e6 / (batch_size * len(answers))
+        return elapsed_s * scale, cpu_s * scale
+
+    def _next_tenant(self) -> str:
+        self._turn += 1
+        tenant = self._tenants[self._turn % len(self._tenants)]
+        if tenant != DEFAULT_TENANT:  # one connection serves all, so that only the tenants differ
+            session = self._client._session
+            session._transport._login = login_for(session.endpoint, None, None, tenant)
+        return tenant
+
+    def _subscribe(self, draw: random.Random, count: int) -> list[int]:
+        """Subscribe random rules; return how many each event matches."""
+        rules, items = defaultdict(list), []
+        for _ in range(count):
+            service, levels, region = (
+                f"svc-{draw.randrange(SERVICES)}",
+                draw.sample(LEVELS, 2),
+                draw.choice(REGIONS),
+            )
+            rules[service].append((levels, region))
+            level = f'level IN ("{levels[0]}", "{levels[1]}")'
+            items.append({"expr": f'service = "{service}" AND {level} AND region != "{region}"'})
+        self._client.subscribe_many(items)
+        return [
+            sum(
+                one["level"] in levels and one["region"] != region for levels, region in rules[one["service"]]
+            )
+            for one in self._events
+        ]
+
+    def _cpu_s(self) -> float:
+        return time.process_time() + sum(sum(process.cpu_times()[:2]) for process in self._processes)
+
+
+def _event(draw: random.Random) -> dict[str, str]:
+    return {
+        "service": f"svc-{draw.randrange(SERVICES)}",
+        "level": draw.choice(LEVELS),
+        "region": draw.choice(REGIONS),
+        "trace": draw.randbytes(16).hex(),
+        "message": " ".join(draw.choices(WORDS, k=22)),
+    }
+
+
+def _free_endpoint() -> str:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return f"tcp://127.0.0.1:{probe.getsockname()[1]}"
+
+
+def compare(variants: dict[str, Variant], rounds: int) -> None:
+    """Write each variant's median and range, for each batch size."""
+    for batch_size in REQUESTS:
+        times = [{name: variant.run(batch_size) for name, variant in variants.items()} for _ in range(rounds)]
+        for name in variants:
+            elapsed, cpu = (
+                f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
+                for values in zip(*(one[name] for one in times), strict=True)
+            )
+            sys.stdout.write(f"{name:<19} batches of {batch_size:>5,}: {elapsed} us per event, CPU {cpu}\n")
+
+
+def main() -> None:
+    """Run the comparisons."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", choices=("tenants", "curve"))
+    parser.add_argument("--tenants", type=int, default=1_000, help="each has 100 subscriptions")
+    parser.add_argument("--rounds", type=int, default=5)
+    options = parser.parse_args()
+    if options.only != "curve":
+        tenants = {
+            f"{options.tenants:,} tenants": [f"t{number}" for number in range(options.tenants)],
+            "one named tenant": ["all"],
+            "the default tenant": [DEFAULT_TENANT],
+        }
+        with contextlib.ExitStack() as stack:
+            count = 100 * options.tenants
+            compare({name: Variant(stack, names, count) for name, names in tenants.items()}, options.rounds)
+    if options.only != "tenants":
+        with contextlib.ExitStack() as stack:
+            variants = {
+                f"TCP, {one}": Variant(stack, [DEFAULT_TENANT], CURVE_SUBSCRIPTIONS, one)
+                for one in ("open", "curve")
+            }
+            compare(variants, options.rounds)
+
+
+if __name__ == "__main__":
+    main()
