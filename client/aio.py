@@ -18,7 +18,6 @@ from typing import Any, overload
 
 from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.changes import Validity
-from pubsub_cluster.client.credentials import NO_LOGIN, Credentials, Login, login_for
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -26,6 +25,7 @@ from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_o
 from pubsub_cluster.client.pending import AsyncPending
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import NOTHING, Instructions
+from pubsub_cluster.client.transport.credentials import NO_LOGIN, Credentials, Login, login_for
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 

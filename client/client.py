@@ -16,13 +16,13 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 from pubsub_cluster.client.batches.encoding import Batch
 from pubsub_cluster.client.blocking import each, run
 from pubsub_cluster.client.changes import Validity
-from pubsub_cluster.client.credentials import Credentials, login_for
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner
 from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import Pending
 from pubsub_cluster.client.shared_session import SharedSession
+from pubsub_cluster.client.transport.credentials import Credentials, login_for
 from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
 
 P = ParamSpec("P")

@@ -17,7 +17,6 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mappi
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
-from pubsub_cluster.client.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
 from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
 from pubsub_cluster.client.transport.connection import (
@@ -29,6 +28,7 @@ from pubsub_cluster.client.transport.connection import (
     check_version,
     incarnation_of,
 )
+from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport

@@ -15,7 +15,7 @@ from typing import Any
 
 import zmq
 
-from pubsub_cluster.client.credentials import NO_LOGIN, Login
+from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.language.errors import AuthenticationError, CallerError
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 import msgspec
 
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
+from pubsub_cluster.coordinator.access.redaction import redacted
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import Answered, BatchService, OpenBatch
@@ -32,6 +33,7 @@ from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
+from pubsub_cluster.language.tenants import Scope
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
 from pubsub_cluster.system.histogram import LatencyHistogram
@@ -191,7 +193,11 @@ class PublishHandler:
         batch = self.batches.close(batch_no)
         self.retained.closed(batch_no)
         self.resources.slab.release(batch.chunk_idx)
-        self._answer([(publication, Reply({}, error=error)) for publication in batch.group])
+        for publication in batch.group:
+            is_alone = self.registry.is_all_in(Scope(publication.tenant))
+            self._answer(
+                [(publication, Reply({}, error=error if is_alone else redacted(error, publication.tenant)))]
+            )
 
     def divided(self, batch_no: int) -> None:
         """Retry the members of a failed group individually."""

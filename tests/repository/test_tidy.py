@@ -44,6 +44,7 @@ CONFINED = {
         "coordinator/",
         "workers/",
         "tuner/",
+        "client/transport/credentials.py",
         "client/transport/sockets.py",
         "client/transport/multicast_reader.py",
         "benchmarks/reproductions/lesub/times.py",

@@ -167,6 +167,7 @@ def test_an_unknown_token_is_refused(cluster, token):
 def test_each_tenant_matches_as_if_it_were_alone(cluster, login, owner):
     draw = random.Random(1)
     atoms = ["x = 1", "x > 1", "NOT y = 2", "NOT EXISTS z", 'ANY ATTRIBUTE CONTAINS "n"', "y IN (1, 3)"]
+    atoms.append("x + y > 2")
     program = " AND ".join(f"(x != {n + 3} OR y = {n})" for n in range(12))
     tenants = [(client, NaiveMatcher()) for client in (login(), login(), login("default"))]
     columns = {"x": np.arange(9) % 3, "y": np.arange(9) // 3}
