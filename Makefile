@@ -7,7 +7,7 @@
 #   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
-#   make fuzz MINUTES=2       compare the event scanner with the plain decoder, bounds checks on
+#   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
 #   make peers                speed beside event-ruler and quamina (needs JDK, Maven, Go, npm); PEERS_FLAGS=--help
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
 #   make matchers             only the tests of the papers' matchers and experiments

@@ -7,6 +7,7 @@ writes new segments. The coordinator owns those segments and decides when to act
 from __future__ import annotations
 
 import argparse
+import contextlib
 import functools
 import logging
 import math
@@ -18,6 +19,7 @@ from typing import Any
 import numpy as np
 import zmq
 
+from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
@@ -60,6 +62,7 @@ from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 HEARTBEAT_S = 1.0
+CHECK_S_MAX = 1.0  # a self-check with slower patterns is skipped
 MEASURE_AFTER_S = 3.0  # leaves the machine to the workers while they start
 MEASURE_FROM_CLAUSES = 2_000  # fewer are as fast by the default constants, and measuring takes seconds
 MEASURED_FROM_CLAUSES = 50_000  # a larger build waits for the constants, but not for long
@@ -183,7 +186,8 @@ class TunerLoop:
             header, buffers = self._slab.read(lent.chunk_idx)
             event_count = self._events.add(header, buffers)
             if lent.check is not None:
-                checked_rows, differences = self._check(Payload(header, list(buffers), {}), lent.check)
+                with TimeSlice(CHECK_S_MAX), contextlib.suppress(OutOfTime):
+                    checked_rows, differences = self._check(Payload(header, list(buffers), {}), lent.check)
         except PubSubError as error:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count

@@ -1,0 +1,32 @@
+"""Refused changes are freed without the cycle collector, which the coordinator hardly runs."""
+
+from __future__ import annotations
+
+import gc
+import weakref
+from typing import Any
+
+import pytest
+
+from pubsub_cluster import Engine
+from pubsub_cluster.protocol.messages import Op
+
+
+@pytest.mark.parametrize(
+    ("op", "item"),
+    [
+        (Op.SUBSCRIBE, {"expr": "a IN (1, 2) AND"}),
+        (Op.SUBSCRIBE, {"expr": "a = 1", "id": "taken"}),
+        (Op.UPDATE, {"expr": 'a MATCHES "("', "id": "taken"}),
+        (Op.UNSUBSCRIBE, "unknown"),
+    ],
+)
+def test_a_refusal_is_part_of_no_cycle(op: Op, item: Any) -> None:
+    engine = Engine()
+    engine.subscribe("a = 1", id="taken")
+    gc.disable()
+    try:
+        error = weakref.ref(engine._table.registry.stage_many(op, [item])[0])
+        assert error() is None
+    finally:
+        gc.enable()
