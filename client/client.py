@@ -225,7 +225,7 @@ class Client:
             The batch cannot be sent. Errors from the cluster are raised by `Pending.result`.
         """
         with self._session:
-            return run(
+            pending: Pending = run(
                 soon(
                     self._calls,
                     Pending,
@@ -238,6 +238,7 @@ class Client:
                     valid_until=valid_until,
                 )
             )
+        return pending
 
     @overload
     def listen(
