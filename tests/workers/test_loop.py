@@ -29,17 +29,17 @@ def test_what_is_said_of_a_batch_and_when(monkeypatch: Any) -> None:
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
     monkeypatch.setattr(loop, "_send", said.append)
-    batch = SimpleNamespace(refused={}, event_count=1, fallback_count=0)
+    batch = SimpleNamespace(refused={}, event_count=1, fallback_count=0, tenants=None)
     result = MatchResult(np.array([0, 1]), np.array([7], np.int32), 0)
     engine = SimpleNamespace(
         read=lambda header, buffers, counts, catalogue: batch,
         match_batch=lambda *_: result,
         observe=lambda *_: Observation(1, np.zeros((1, 1), np.int64)),
     )
-    visibility = SimpleNamespace(keep=lambda *_: result)
+    visibility = SimpleNamespace(keep=lambda *_: result, tenants=SimpleNamespace(follow=lambda _: False))
     parts = {
         "setup": SETUP,
-        "slab": SimpleNamespace(read=lambda chunk_idx: (said.append("reads"), [])),
+        "slab": SimpleNamespace(read=lambda chunk_idx: (said.append("reads") or {}, [])),
         "engine": engine,
         "catalogues": SimpleNamespace(
             of=lambda _: SimpleNamespace(name="c", reader=None, visibility=visibility)
