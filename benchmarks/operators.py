@@ -5,13 +5,13 @@ Run ``python -m pubsub_cluster.benchmarks.operators``. Two engines take turns on
 
 from __future__ import annotations
 
+import argparse
 import statistics
 import time
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
-import click
 import orjson
 
 from pubsub_cluster import Engine
@@ -72,7 +72,7 @@ def compare(pair: Pair) -> str:
         naive.subscribe(str(number), expression_from_any(rule))
     for event in (pair.event() for _ in range(40)):
         if [name for name in engines[0].match(event) if int(name) < CHECKED_RULES] != naive.match(event):
-            raise click.ClickException(f"wrong matches for {event}")
+            raise SystemExit(f"wrong matches for {event}")
     times: list[list[float]] = [[], []]
     for events in (batch() for _ in range(ROUNDS)):
         for engine, taken in zip(engines, times, strict=True):
@@ -87,11 +87,13 @@ def compare(pair: Pair) -> str:
     )
 
 
-@click.command(help=__doc__)
-@click.option("--scale", default=1.0, help="Fraction of 1,000,000 radius and 100,000 word alerts.")
-def main(scale: float) -> None:
+def main() -> None:
+    """Print one line per operator."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--scale", type=float, default=1.0, help="fraction of the full numbers of alerts")
+    scale = parser.parse_args().scale
     for draw, count in ((words, int(100_000 * scale)), (radius, int(1_000_000 * scale))):
-        click.echo(f"{draw.__name__}, {count:,} alerts: {compare(draw(Random(0), count))}")
+        print(f"{draw.__name__}, {count:,} alerts: {compare(draw(Random(0), count))}")
 
 
 if __name__ == "__main__":
