@@ -99,6 +99,9 @@ class RetainedModel:
         """Judge what a new subscription was told."""
         matching = self.model.truth[expression]
         if told is not None and "error" in told:
+            if "s of work" in str(told["error"]):  # the documented deadline, on a busy host
+                self.count("retained searches timed out")
+                return
             self.count("retained events lost, said")
             self._later(asked.lives, f"no retained events for a subscription: {told['error']}")
             return

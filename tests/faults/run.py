@@ -59,6 +59,7 @@ COUNTS_SHOWN = (
     "accounts rotated",
     "retained events found",
     "retained events lost, said",
+    "retained searches timed out",
     "restores killed",
     "answers in doubt, settled",
     "notifications judged",

@@ -79,6 +79,10 @@ class Batch:
     until_us: int = 0
     is_live: bool = True
     views: Sequence[Any] | None = None
+    tenant: str = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.tenant = tenant_of(self.publisher)
 
 
 class RetainedMatch(NamedTuple):
@@ -220,7 +224,7 @@ class RetainedEvents:
                     batch.is_live
                     and batch.version < version
                     and batch.until_us > now_us
-                    and tenant_of(batch.publisher) == tenant
+                    and batch.tenant == tenant
                     for batch in part.batches
                 ]
             )

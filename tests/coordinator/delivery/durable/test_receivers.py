@@ -201,6 +201,15 @@ def test_a_slow_receiver_waits_and_loses_nothing_and_one_that_is_gone_is_forgott
     bench.until(lambda: bench.heard(b"d") == [(1, 1), (2, 2)])
 
 
+def test_a_late_request_of_a_closed_connection_takes_nothing_over(bench: Bench) -> None:
+    bench.listen(b"new")
+    bench.room[b"old"] = None
+    bench.listen(b"old")
+    assert not bench.pushes[b"new"]
+    bench.publish("b1", 1)
+    bench.until(lambda: bench.heard(b"new") == [(1, 1)])
+
+
 def test_the_later_of_two_takes_over_and_the_earlier_is_told(bench: Bench) -> None:
     number = bench.listen(b"c")
     bench.publish("b1", 1, 2)
