@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
+from functools import lru_cache
 from itertools import product
 from typing import Any, TypeAlias
 
@@ -31,6 +32,7 @@ NormalEvent: TypeAlias = dict[str, "str | float | list[str | float]"]
 _Values: TypeAlias = dict[str, list["str | float"]]
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _WORDS_MAX = 6
+_FIELD_SETS_MAX = 1_024
 
 
 class Normaliser:
@@ -47,19 +49,27 @@ class Normaliser:
     def __init__(self, aliases: Iterable[Alias] | None = None, fields: Collection[str] | None = None) -> None:
         found = default_logsources().aliases if aliases is None else aliases
         self.aliases = tuple(alias for alias in found if fields is None or alias.name in fields)
-        self._by_source: dict[str, list[tuple[int, Alias]]] = {}
-        for rank, alias in enumerate(self.aliases):
-            self._by_source.setdefault(alias.source, []).append((rank, alias))
+        self._candidates = lru_cache(_FIELD_SETS_MAX)(self._aliases_for)
         self.references = partial_references(fields or ())
 
     def aliases_of(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the fields that aliases add to a flat event whose values are texts or normalised lists."""
-        ranked = sorted(each for name in self._by_source.keys() & values for each in self._by_source[name])
-        return {
-            alias.name: values[alias.source]
-            for _, alias in reversed(ranked)
-            if alias.name not in values and _meets(values, alias.where)
-        }
+        given = {}
+        for alias in self._candidates(tuple(values)):
+            if not alias.where or _meets(values, alias.where):
+                given[alias.name] = values[alias.source]
+        return given
+
+    def _aliases_for(self, names: tuple[str, ...]) -> list[Alias]:
+        """Return the aliases that may apply to an event with these fields, the preferred ones last."""
+        present = set(names)
+        return [
+            alias
+            for alias in reversed(self.aliases)
+            if alias.source in present
+            and alias.name not in present
+            and all(name in present or False in wanted for name, wanted in alias.where.items())
+        ]
 
     def normalise(self, event: Mapping[str, Any]) -> NormalEvent:
         """Return the normalised form of one event.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
-from pubsub_cluster.language.expression import And, Atom, Expression, Not
+from pubsub_cluster.language.expression import And, Atom, Expression, Not, Or
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.sigma_rules.documents import Document, read_documents
@@ -301,7 +301,9 @@ _NO_RULES = {
 def _reads_computed_field(node: Expression) -> bool:
     if isinstance(node, Atom):
         return bool(partial_references([node.attribute or ""]))
-    return any(map(_reads_computed_field, [node.child] if isinstance(node, Not) else node.children))
+    if isinstance(node, Not):
+        return _reads_computed_field(node.child)
+    return isinstance(node, And | Or) and any(map(_reads_computed_field, node.children))
 
 
 def _both(one: Expression, other: Expression) -> Expression:

@@ -229,7 +229,8 @@ class EventForm:
                 found[name] = str(value)
             elif value is not None:
                 return dict(self._normaliser.normalise(event))
-        return found | self._normaliser.aliases_of(found)
+        found.update(self._normaliser.aliases_of(found))
+        return found
 
     def values(self, event: Mapping[str, Any]) -> Values:
         """Return the canonical values of a flat event, or of a part of one."""

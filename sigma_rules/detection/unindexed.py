@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache
-from typing import Any
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
@@ -35,10 +34,10 @@ class UnindexedRules:
             lambda key: [each for test, each in groups if test(dict(key))]
         )
 
-    def may_hold(self, event: Mapping[str, Any]) -> bool:
-        """Return False if the channel and event id of a normalised event exclude every rule."""
-        key = tuple((name, (event[name],)) for name in _GATE_NAMES if name in event)
-        return any(type(value) is not str for _, (value,) in key) or bool(self._groups_of(key))
+    def may_hold(self, channel: str | None, event_id: str | None) -> bool:
+        """Return False if these values of a normalised event, None where missing, exclude every rule."""
+        given = (("Channel", channel), ("EventID", event_id))
+        return bool(self._groups_of(tuple((name, (value,)) for name, value in given if value is not None)))
 
     def holding(self, values: Values) -> list[int]:
         """Return the positions of the rules that hold on a normalised event."""

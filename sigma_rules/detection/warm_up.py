@@ -81,10 +81,18 @@ class WarmUpMatcher:
 
 def match_parts(parts: Sequence[WarmUpMatcher], events: list[Event]) -> Answer:
     """Give each part of the rules the events that it may hold on. A part without any is never indexed."""
+    gates = [(event.get("Channel"), event.get("EventID")) for event in events]
+    try:
+        kinds = set(gates)
+    except TypeError:  # a field has several values, so every part gets every event
+        kinds = set()
+    closed = [{kind for kind in kinds if not part.may_hold(*kind)} for part in parts]
+    if kinds and not closed[0] and all(each == kinds for each in closed[1:]):
+        return parts[0](events)
     matches: list[list[int]] = [[] for _ in events]
     refused: dict[int, PubSubError] = {}
-    for part in parts:
-        if picked := [i for i, event in enumerate(events) if part.may_hold(event)]:
+    for part, excluded in zip(parts, closed, strict=True):
+        if picked := [i for i, gate in enumerate(gates) if not excluded or gate not in excluded]:
             answer = part([events[i] for i in picked])
             refused |= {picked[i]: error for i, error in answer.refused.items()}
             for i, positions in zip(picked, answer.matches, strict=True):

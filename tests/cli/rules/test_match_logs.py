@@ -103,6 +103,13 @@ def test_text_logs_saved_another_way(name: str) -> None:
         assert found("--rules rules -", stdin=data) == expected
 
 
+def test_mixed_logs_in_one_file() -> None:
+    windows, okta = Path("one.ndjson").read_text(), Path("other/okta.ndjson").read_text()
+    several = json.dumps({**json.loads(windows), "EventID": [1.0, 2]})
+    assert found("--rules rules -", stdin=windows + okta) == [1, 2]
+    assert found("--rules rules -", stdin=f"{windows}{okta}{several}\n") == [1, 2, 3]
+
+
 def test_evtx_in_a_folder_and_compressed(tmp_path: Path) -> None:
     (tmp_path / "a.evtx.gz").write_bytes(gzip.compress(Path("windows/native.evtx").read_bytes()))
     assert found(f"{WINDOWS} {tmp_path}", "title") == FIVE
