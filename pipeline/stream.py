@@ -33,7 +33,7 @@ from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_input
 from pubsub_cluster.pipeline.spark.features import require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table
 from pubsub_cluster.pipeline.storage.layouts import open_layout
-from pubsub_cluster.pipeline.streaming.files import FILE_NAMES, WatchedFolder, id_kind_of, lasting_id_kind
+from pubsub_cluster.pipeline.streaming.files import FILE_NAMES, UNKNOWN_FOLDER, WatchedFolder, sampled_input
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
 from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import (
@@ -113,7 +113,7 @@ def match_stream(
         )
     spark, inputs = events.sparkSession, [*inputs_of(events), layout]
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {})
-    watched = WatchedFolder("/", "parquet") if isinstance(files, pa.Schema) else files
+    watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
     matcher = _BatchMatcher(absolute(layout), absolute(checkpoint), sink, watched, **options)
     # Fail now, and not in the first micro-batch.
     needs = matcher.needs(open_layout(layout, spark))
@@ -123,7 +123,7 @@ def match_stream(
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
         elif not query_id(locate_table(checkpoint, spark)) and (existing := files.existing(spark)):
-            id_kind_of(spark, existing, needs)
+            sampled_input(spark, existing, needs).check_columns()
     writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
     return trigger.start()
@@ -226,7 +226,7 @@ class _BatchMatcher:
         if self.files is None:
             return write(frame_input(batch, self.needs(generation), self.json))
         spark, listing = batch.sparkSession, self.files.arrived(batch)
-        needs = self.needs(generation, lasting_id_kind(spark, listing, self.needs(generation), checkpoint))
+        needs = self.needs(generation, self.files.id_kind(spark, listing, self.needs(generation), checkpoint))
         return skipping_bad_files(
             listing, lambda good: write(listed_input(spark, good, needs, tasks=self.tasks)), may_skip_all=True
         )

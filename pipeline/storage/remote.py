@@ -18,6 +18,7 @@ from pubsub_cluster.pipeline.spark.features import error_condition
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
+_COPY_BYTES = 1 << 16
 _CONNECT_ROW_BYTES = 4 << 20
 
 
@@ -98,7 +99,10 @@ class RemotePath:
     def upload(self, source: Path) -> None:
         """Copy a local file to this one."""
         with self._opened() as (system, path):
-            system.copyFromLocalFile(False, True, self._path(f"file://{source}"), path)
+            # Not copyFromLocalFile: for that S3A uses a second client, which fails on some S3 servers.
+            jvm = self._jvm()
+            streams = jvm.java.io.FileInputStream(str(source)), system.create(path, True)
+            jvm.org.apache.hadoop.io.IOUtils.copyBytes(*streams, _COPY_BYTES, True)
 
     def move(self, target: str) -> None:
         """Move this file or folder to a URI on the same file system. Not atomic."""

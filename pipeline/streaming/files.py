@@ -8,14 +8,23 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import posixpath
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import types as T
 
 from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.pipeline.io.listing import NO_FILES, Listing, list_input, listing_of
-from pubsub_cluster.pipeline.matching.feeds import listed_input
+from pubsub_cluster.pipeline.io.listing import (
+    NO_FILES,
+    TABLE_FORMATS,
+    Listing,
+    list_input,
+    listing_of,
+    skipping_bad_files,
+)
+from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.storage.files import Location, load_json, store_json
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
@@ -40,13 +49,20 @@ class WatchedFolder(NamedTuple):
     format: str
 
     def existing(self, spark: SparkSession) -> Listing | None:
-        """Return what the folder holds now; None if it is empty. Raises `CallerError` if it is missing."""
+        """Return the stream's files so far, or None; raises `CallerError` if the folder is missing."""
         try:
-            return list_input(spark, [self.path], self.format)
+            listing = list_input(spark, [self.path], self.format)
         except CallerError as error:
             if error.condition != NO_FILES:
                 raise
-        return None
+            return None
+        names = FILE_NAMES[self.format].strip("{}").split(",")
+        files = {
+            file: partition
+            for file, partition in listing.files.items()
+            if any(fnmatchcase(posixpath.basename(file), name) for name in names)
+        }
+        return listing._replace(files=files) if files or listing.format in TABLE_FORMATS else None
 
     def stream(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the files' paths."""
@@ -63,23 +79,31 @@ class WatchedFolder(NamedTuple):
         """Return the files of a micro-batch."""
         return listing_of([row["path"] for row in batch.collect()], self.format, self.path)
 
+    def id_kind(self, spark: SparkSession, batch: Listing, needs: Needs, checkpoint: Location) -> str:
+        """Return the type of the stream's ids. The first micro-batch fixes it, so that all form one table."""
+        path = checkpoint / RECORDS_DIR / "ids.json"
+        with contextlib.suppress(FileNotFoundError):
+            return str(load_json(path)["kind"])
+        kind = _id_kind(spark, batch, needs)
+        if kind is None and self != UNKNOWN_FOLDER and (existing := self.existing(spark)):
+            kind = _id_kind(spark, existing, needs)
+        kind = kind or "string"  # text can hold whatever comes later
+        store_json(path, {"kind": kind})
+        return kind
 
-def id_kind_of(spark: SparkSession, listing: Listing, needs: Needs) -> str:
-    """Return the type of the ids in some files, ``long`` or ``string``, or raise `CallerError`."""
+
+UNKNOWN_FOLDER = WatchedFolder("/", "parquet")
+"""For a caller's own stream of Parquet paths."""
+
+
+def sampled_input(spark: SparkSession, listing: Listing, needs: Needs) -> EventInput:
+    """Return the input of the first few files; raises `CallerError` if they are damaged or have no ids."""
     sample = Listing(listing.format, (), dict(itertools.islice(listing.files.items(), FILES_SAMPLED)))
-    found = listed_input(spark, sample, needs)
-    found.check_columns()
-    return "string" if found.id_type == T.StringType() else "long"
+    return skipping_bad_files(sample, lambda good: listed_input(spark, good, needs))
 
 
-def lasting_id_kind(spark: SparkSession, listing: Listing, needs: Needs, checkpoint: Location) -> str:
-    """Return the type of a stream's ids. The first micro-batch fixes it, so that all form one table."""
-    path = checkpoint / RECORDS_DIR / "ids.json"
-    with contextlib.suppress(FileNotFoundError):
-        return str(load_json(path)["kind"])
+def _id_kind(spark: SparkSession, listing: Listing, needs: Needs) -> str | None:
     try:
-        kind = id_kind_of(spark, listing, needs)
-    except CallerError:  # text can hold whatever comes later
-        kind = "string"
-    store_json(path, {"kind": kind})
-    return kind
+        return "string" if sampled_input(spark, listing, needs).id_type == T.StringType() else "long"
+    except CallerError:
+        return None

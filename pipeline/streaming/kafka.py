@@ -13,7 +13,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 REJECTS_TOPIC_SUFFIX = ".rejects"
-_ADDRESS = re.compile(r"kafka://((?:[^/,@\s]+:\d+,?)+)/([\w.-]+(?:,[\w.-]+)*)", re.ASCII)
+_BROKER = r"[^/,@\s]+:\d+"
+_ADDRESS = re.compile(rf"kafka://({_BROKER}(?:,{_BROKER})*)/([\w.-]+(?:,[\w.-]+)*)", re.ASCII)
 _PACKAGE = "org.apache.spark:spark-sql-kafka-0-10_{scala}:{version}"
 
 

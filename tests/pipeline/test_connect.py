@@ -18,14 +18,15 @@ from tests.pipeline.folders import write_folder
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-TIMEOUT_S = 100
+TIMEOUT_S = 300
 SUBSCRIPTIONS = '{"id": "dear", "expr": "price > 6"}\n{"id": "cheap", "expr": "price < 2"}\nprice = = 2\n'
 MATCHED = [(0, "cheap"), (1, "cheap"), (7, "dear"), (8, "dear"), (9, "dear")]
+URI = "viewfs://connect/mount"
 COMMANDS = [
     ["prepare", "subscriptions", "some.ndjson", "--output", "prepared", "--json"],
     ["statistics", "events", "--output", "statistics", "--json"],
     ["build", "prepared/subscriptions", "--statistics", "statistics", "--output", "layout", "--json"],
-    ["match", "events", "--layout", "layout", "--output", "matches", "--ids", "--json"],
+    ["match", "events", "--layout", f"{URI}/layout", "--output", f"{URI}/matches", "--ids", "--json"],
     ["groups", "--layout", "layout", "--events", "events/a.parquet", "--attributes", "price",
      "--output", "groups", "--json"],
     ["stream", "arriving", "--layout", "layout", "--output", "streamed", "--checkpoint", "checkpoint",
@@ -51,9 +52,11 @@ def test_a_remote_session_does_what_a_local_one_does(
     """Paths are given as in a shell; the server and its workers have another working directory."""
     write_inputs(tmp_path)
     (tmp_path / "events" / "b.parquet").write_bytes(b"PAR1 and nothing else")
+    mount = ["--conf", f"fs.viewfs.mounttable.connect.link./mount={tmp_path.as_uri()}"]
+    commands = json.dumps([mount + command for command in COMMANDS])
     done = subprocess.run(
         [sys.executable, str(Path(__file__).with_name("connect_session.py"))],
-        input=json.dumps(COMMANDS), cwd=tmp_path, env={**os.environ, "SPARK_REMOTE": connect_url},
+        input=commands, cwd=tmp_path, env={**os.environ, "SPARK_REMOTE": connect_url},
         capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr

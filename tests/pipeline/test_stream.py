@@ -221,6 +221,7 @@ def test_an_empty_folder_fills_with_partitions_while_the_layout_changes(
     rules = [{"id": "a", "expr": "country = 'FR'"}, {"id": "m", "expr": "country = 'DE'"}]
     write_folder(tmp_path / "layout", rules[1:])
     (tmp_path / "events").mkdir()
+    (tmp_path / "events" / "README.md").write_text("Events arrive here.")
     events, options = arriving_files(spark, tmp_path / "events")
     query = match_stream(events, *(tmp_path / name for name in ("layout", "output", "checkpoint")), **options)
     try:

@@ -1,0 +1,75 @@
+"""The pipeline on older Spark versions, and on Delta tables, whose connector lags behind the newest Spark."""
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from tests.external.downloads import jars
+from tests.external.spark_driver import spark_driver
+
+pytestmark = pytest.mark.integration
+RULES = """{"id": "de", "expr": "country = 'DE' AND user.age > 1"}\n"""
+DELTA = {
+    "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
+    "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
+    "spark.databricks.delta.snapshotPartitions": "1",
+}
+
+
+def write_inputs(folder):
+    events = pa.table({"event_id": [1, 2, 3], "country": ["DE", "DE", "FR"], "user": [{"age": 5}] * 3})
+    pq.write_to_dataset(events, folder / "events", ["country"])
+    (folder / "rules.ndjson").write_text(RULES)
+    (folder / "schema.json").write_text('{"attributes": [{"name": "country", "domain": "string"}]}')
+
+
+def matched(folder):
+    return sorted(pq.read_table(folder)["event_id"].to_pylist())
+
+
+def test_spark_3_5(tmp_path):
+    write_inputs(tmp_path)
+    mount, at = (
+        {"spark.hadoop.fs.viewfs.mounttable.store.link./mount": tmp_path.as_uri()},
+        "viewfs://store/mount",
+    )
+    with spark_driver(tmp_path, mount, version="3.5.10") as driver:
+        assert driver.python("answer = spark.version") == "3.5.10"
+        driver.pipeline(f"build rules.ndjson --output {at}/layout")
+        driver.pipeline(f"match {at}/events --layout {at}/layout --output matches")
+        driver.pipeline("stream events --layout layout --output streamed --checkpoint state --once")
+        assert matched(tmp_path / "matches") == matched(tmp_path / "streamed") == [1, 2]
+        assert "3 events" in driver.pipeline("statistics events --output statistics")
+        assert "1 owner" in driver.pipeline(
+            f"groups --events events --layout layout --attributes country --output {at}/groups"
+        )
+        driver.pipeline("prepare subscriptions rules.ndjson --output rules")
+        assert "needs Spark 4.0" in driver.pipeline(
+            "prepare events events --schema schema.json --output prepared", 1
+        )
+        with pytest.raises(AssertionError, match=r"needs Spark 4\.1"):
+            driver.python("from pubsub_cluster.pipeline.source import register; register(spark)")
+
+
+def test_spark_4_0_with_delta(tmp_path):
+    write_inputs(tmp_path)
+    lib = jars("io.delta:delta-spark_4.0_2.13:4.4.1")
+    with spark_driver(tmp_path, DELTA, [*lib.glob("delta*"), *lib.glob("unity*")], "4.0.5") as driver:
+        assert driver.python("answer = spark.version") == "4.0.5"
+        driver.pipeline("build rules.ndjson --output layout")
+        driver.python(
+            f"spark.read.parquet('events').write.save('{tmp_path}/table', 'delta', partitionBy='country')"
+        )
+        driver.rows(f"DELETE FROM delta.`{tmp_path}/table` WHERE event_id = 2")
+        driver.pipeline("match table --layout layout --output matches")
+        assert matched(tmp_path / "matches") == [1]
+        for _ in range(2):
+            told = driver.pipeline(
+                "stream table --layout layout --output out --output-format delta --checkpoint state --once"
+            )
+            assert "0: 2 events, 1 match" in told
+            for name in ("0", ".0.crc"):  # as if the driver had died before Spark's commit
+                (tmp_path / "state/commits" / name).unlink()
+        assert driver.rows(f"SELECT event_id, id FROM delta.`{tmp_path}/out`") == [(1, "de")]
+        driver.pipeline("prepare events events --schema schema.json --output prepared")
+        assert matched(tmp_path / "prepared/events") == [1, 2, 3]
