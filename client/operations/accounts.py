@@ -77,7 +77,7 @@ class AccountCalls:
         made = await self._account_request("add", f"login-{os.urandom(6).hex()}", settings)
         return {**made, "token": secret["token"]}
 
-    async def quota(self, tenant: str, **limits: int | None) -> dict[str, Any]:
+    async def quota(self, /, tenant: str, **limits: int | None) -> dict[str, Any]:
         """Set some of a tenant's quotas; return all of them, and its usage.
 
         Parameters

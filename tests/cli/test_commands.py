@@ -79,6 +79,8 @@ def test_all_commands_are_there() -> None:
         "resize",
         "check",
         "manual",
+        *(f"account {name}" for name in ("add", "list", "rotate", "revoke", "whoami")),
+        "quota",
         "backup",
         "restore",
         "verify",

@@ -99,7 +99,7 @@ class RetainedModel:
         """Judge what a new subscription was told."""
         matching = self.model.truth[expression]
         if told is not None and "error" in told:
-            if "s of work" in str(told["error"]):  # the documented deadline, on a busy host
+            if "s of work" in str(told["error"]):  # the deadline of a search, on a busy host
                 self.count("retained searches timed out")
                 return
             self.count("retained events lost, said")
