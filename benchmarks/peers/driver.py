@@ -21,7 +21,8 @@ def _rules() -> Iterator[dict[str, str]]:
     with Path("rules").open(encoding="utf-8") as lines:
         for line in lines:
             rule_id, _, expression = line.rstrip().partition(" ")
-            yield {"id": rule_id, "expr": expression}
+            item = {"id": rule_id, "expr": expression}
+            yield item | {"dialect": "eventbridge"} if expression[0] == "{" else item
 
 
 def batches_of(events: list[bytes]) -> Iterator[bytes]:
@@ -73,7 +74,7 @@ class EngineDriver:
 
     def change(self) -> int:
         for rule, event in zip(_rules(), self._events, strict=True):
-            self._matcher.subscribe(rule["expr"], id=rule["id"])
+            self._matcher.subscribe(rule["expr"], id=rule["id"], dialect=rule.get("dialect"))
             self._answers.append(self._match(event))
         return len(self._answers)
 

@@ -17,6 +17,7 @@ HOLDS: dict[str, Callable[[Any, Any], bool]] = {
     "in": lambda value, members: value in members,
     "not in": lambda value, members: value not in members,
     "range": lambda value, ends: ends[0] <= value <= ends[1],
+    "element": lambda value, members: value.issuperset(members.items()),
     "prefix": str.startswith,
     "suffix": str.endswith,
     "contains": lambda value, text: text in value,
@@ -34,6 +35,15 @@ def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
             yield from leaves(inner, path)
     elif value is not None:
         yield path, value
+
+
+def _elements(document: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the path and the set of leaves of each object in an outermost array."""
+    for name, value in document.items():
+        if isinstance(value, dict):
+            yield from _elements(value, f"{prefix}{name}.")
+        elif isinstance(value, list):
+            yield from ((prefix + name, frozenset(leaves(each))) for each in value if isinstance(each, dict))
 
 
 class Oracle:
@@ -54,7 +64,8 @@ class Oracle:
     def match(self, event: bytes) -> list[int]:
         """Return the sorted numbers of the rules that a JSON document satisfies."""
         values: dict[str, set[Any]] = defaultdict(set)
-        for path, value in leaves(orjson.loads(event)):
+        document = orjson.loads(event)
+        for path, value in (*leaves(document), *_elements(document)):
             values[path].add(value)
         return sorted(
             number

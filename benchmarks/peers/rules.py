@@ -11,11 +11,12 @@ Condition = tuple[str, str, Any]
 """Attribute path, operator and constant."""
 Rule = list[Condition]
 """A conjunction."""
-Operators = Mapping[str, Callable[[Any], list[Any]]]
+Operators = Mapping[str, Callable[[Any], Any]]
 
 QUAMINA_OPERATORS: Operators = {
     "=": lambda value: [value],
     "in": list,
+    "element": lambda members: {name: [value] for name, value in members.items()},
     "not in": lambda values: [{"anything-but": values}],
     "prefix": lambda text: [{"prefix": text}],
     "suffix": lambda text: [{"wildcard": f"*{text}"}],
@@ -35,6 +36,8 @@ def expression(rule: Rule) -> bytes:
 
 
 def _comparison(path: str, operator: str, constant: Any) -> str:
+    if operator == "element":
+        return f"ANY {path} ({expression([(name, '=', value) for name, value in constant.items()]).decode()})"
     if operator == "range":
         return f"{path} BETWEEN {constant[0]} AND {constant[1]}"
     if isinstance(constant, list):

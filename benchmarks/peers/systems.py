@@ -37,7 +37,10 @@ class System(NamedTuple):
 def configure(name: str, workload: str) -> System:
     """Return one of `SYSTEMS` or `RULER_VARIANTS` set up for a workload, building its driver if necessary."""
     if name in (ENGINE, CLUSTER):
-        return System(name, (sys.executable, "-m", "pubsub_cluster.benchmarks.peers.driver", name))
+        driver = (sys.executable, "-m", "pubsub_cluster.benchmarks.peers.driver", name)
+        if workload == "EVENTBRIDGE":
+            return System(name, driver, functools.partial(rules.pattern, rules.RULER_OPERATORS))
+        return System(name, driver)
     if name == QUAMINA:
         command, operators = fetch.quamina_command(), rules.QUAMINA_OPERATORS
     else:

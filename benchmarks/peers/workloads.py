@@ -97,7 +97,7 @@ def service(rng: Random, count: int) -> Draw:
     return Draw(rules, rule, event)
 
 
-def nested(rng: Random, count: int) -> Draw:
+def nested(rng: Random, count: int, same_element: bool = False) -> Draw:
     """Audit records of 1 KB; four kinds of rule, each for one of 2,000 accounts."""
     accounts = [f"acct-{rng.randrange(10**12):012d}" for _ in range(2_000)]
     sources = [f"{name}.example" for name in ("storage", "compute", "identity", "queue", "keys")]
@@ -122,6 +122,12 @@ def nested(rng: Random, count: int) -> Draw:
         elif number % 4 == 2:
             low = rng.randrange(3_600) / 4
             rest = [("detail.metrics.latencyMs", "range", (low, low + rng.randrange(40, 400) / 4))]
+        elif same_element:
+            tag = {"key": rng.choice(("owner", "project")), "value": rng.choice(teams)}
+            rest = [
+                ("detail.tags", "element", tag),
+                ("detail.identity.session.team", "not in", rng.sample(teams, 2)),
+            ]
         else:
             rest = [
                 ("detail.resources.type", "=", rng.choice(kinds)),
@@ -234,6 +240,7 @@ WORKLOADS = {
     "W0": Workload(w0),
     "SERVICE": Workload(service),
     "NESTED": Workload(nested),
+    "EVENTBRIDGE": Workload(functools.partial(nested, same_element=True)),
     "TEXT": Workload(text, rules=20_000),
     "WEBHOOKS": Workload(functools.partial(webhooks, ROUTING_FIELDS), events=4_000),
     "WEBHOOKS-WIDE": Workload(functools.partial(webhooks, ALL_FIELDS), events=4_000),

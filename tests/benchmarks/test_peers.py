@@ -50,6 +50,11 @@ def test_patterns_are_nested_and_unsupported_rules_left_out() -> None:
     assert rules.pattern(rules.QUAMINA_OPERATORS, rule) is None
 
 
+def test_the_oracle_keeps_elements_apart() -> None:
+    oracle = Oracle([[("d.t", "element", {"k": "a", "v": value})] for value in "xy"])
+    assert oracle.match(orjson.dumps({"d": {"t": [{"k": "a", "v": "x"}, {"k": "b", "v": "y"}]}})) == [0]
+
+
 @pytest.mark.parametrize("wrong", [[], [1], [2, 3], [1, 1, 4], [1, 4, 7]])
 def test_ids_are_compared(wrong: list[int]) -> None:
     check("peer", {0: [1, 4]}, {0: [1, 4, 7], 1: [2]}, unsupported={7})
