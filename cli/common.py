@@ -20,6 +20,7 @@ import click
 
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.cli.output.timestamps import with_timestamps
+from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.errors import PubSubError, WindowError, allowed, shown
 
 if TYPE_CHECKING:
@@ -230,7 +231,7 @@ def continues_after_interrupt(what: str) -> Iterator[None]:
         raise
 
 
-def parse_expression(text: str) -> Any:
+def parse_expression(text: str, dialect: str | None = None) -> Any:
     """Return an expression given on the command line: JSON when it begins with a brace, else text form.
 
     Raises
@@ -242,8 +243,8 @@ def parse_expression(text: str) -> Any:
 
     from pubsub_cluster.language.errors import ExpressionError
 
-    if not text.lstrip().startswith("{"):
-        return text
+    if dialect or not text.lstrip().startswith("{"):
+        return in_dialect(text, dialect)
     try:
         return msgspec.json.decode(text)
     except msgspec.DecodeError as error:

@@ -12,6 +12,7 @@ import click
 
 from pubsub_cluster.cli.common import error_text, note
 from pubsub_cluster.cli.output.render import printable
+from pubsub_cluster.language.dialects import DIALECTS
 from pubsub_cluster.language.errors import CallerError
 
 if TYPE_CHECKING:
@@ -50,7 +51,8 @@ _VALUE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
 
 def event_options(command: _Command) -> _Command:
     """Add the options for event files; the command receives them as `read_options`."""
-    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS)
+    sns = {"is_flag": True, "help": "Decode the attributes and body of SNS messages."}
+    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | {"sns": ("--sns", sns)})
 
 
 def csv_options(command: _Command, with_separator: bool = True) -> _Command:
@@ -83,6 +85,11 @@ def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any
     return run
 
 
+dialect_option = click.option(
+    "--dialect",
+    type=click.Choice(DIALECTS),
+    help="Read expressions as EventBridge patterns, SNS filter policies or JMS selectors.",
+)
 schema_option = click.option(
     "--schema",
     "schema_file",

@@ -5,31 +5,46 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
 import orjson
 
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.dialects.exports import exported_item, is_export
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem
 
 OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata")
-ITEM_KEYS = frozenset({"expr", *OPTIONAL_KEYS})
+ITEM_KEYS = frozenset({"expr", "dialect", *OPTIONAL_KEYS})
 COMMENT_STARTS = (b"#", b"--", b"//")
+_NATIVE_STARTS = (b'{"and"', b'{"or"', b'{"not"', b'{"attr"', b'{"op"')
 _EXPRESSION_SYNONYMS = frozenset({"expression", "query", "filter", "condition", "rule", "Expr"})
+_JSON_STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"')
 
 _raw = msgspec.json.Decoder(msgspec.Raw).decode
 _item = msgspec.json.Decoder(ChangeItem).decode
 
 
-def read_item(line: bytes, owner: str | None, as_it_is: bool = False) -> dict[str, Any] | None:
+def read_item(
+    line: bytes,
+    owner: str | None,
+    as_it_is: bool = False,
+    dialect: str | None = None,
+    on_skip: Callable[[str], None] | None = None,
+) -> dict[str, Any] | None:
     """Return the subscription of one line, as `Client.subscribe_many` takes it; None if it has none.
 
     A line is ``{"expr": ..., "id": ..., "owner": ..., "valid_from": ..., "valid_until": ...}``, an expression
     in JSON form, a JSON string that holds the text form, or the text form itself. `as_it_is` leaves an
     expression in JSON form undecoded where that can be, for a client to send. Blank lines and comments are
     skipped, and an integer id or owner becomes text.
+
+    `dialect` applies to a line that names none; the result has it inside ``expr``. A rule or subscription
+    exported from AWS is recognised, and `on_skip` is told of one that is left out.
 
     Raises
     ------
@@ -39,9 +54,11 @@ def read_item(line: bytes, owner: str | None, as_it_is: bool = False) -> dict[st
     line = line.strip()
     if not line or line.startswith(COMMENT_STARTS):
         return None
-    item = _plain_item(line) if as_it_is else None
+    item = _plain_item(line) if as_it_is and dialect is None else None
     if item is None:
-        item = _any_item(line)
+        if (item := _any_item(line, dialect, on_skip)) is None:
+            return None
+        item["expr"] = in_dialect(item["expr"], item.pop("dialect", dialect))
     for name in ("valid_from", "valid_until"):
         if isinstance(item.get(name), str):
             item[name] = parse_timestamp(f"`{name}`", item[name])
@@ -62,30 +79,37 @@ def _plain_item(line: bytes) -> dict[str, Any] | None:
         return None
     try:
         if b'"expr"' not in line:
-            return {"expr": orjson.Fragment(bytes(_raw(line)))} if b'"op"' in line else None
+            is_native = b'"op"' in line and line.startswith(_NATIVE_STARTS)
+            return {"expr": orjson.Fragment(bytes(_raw(line)))} if is_native else None
         item = _item(line)
     except (msgspec.MsgspecError, RecursionError):
         return None
     return {**item.body(), "expr": orjson.Fragment(bytes(item.expr))}
 
 
-def _any_item(line: bytes) -> dict[str, Any]:
-    if line[:1] not in (b"{", b'"', b"["):
-        item: dict[str, Any] = {"expr": _text(line)}
-    else:
-        found = _json(line)
-        if isinstance(found, str):
-            item = {"expr": found}
-        elif not isinstance(found, dict):
-            raise ExpressionError("the line is a list", seen=found, remedy="Write one expression per line.")
-        elif "expr" not in found and found.keys() & (ITEM_KEYS | _EXPRESSION_SYNONYMS):
+def _any_item(
+    line: bytes, dialect: str | None = None, on_skip: Callable[[str], None] | None = None
+) -> dict[str, Any] | None:
+    starts_with_name = dialect == "sql" and line[:1] != b"{" and not _JSON_STRING.fullmatch(line)
+    if starts_with_name or line[:1] not in (b"{", b'"', b"["):
+        return {"expr": _text(line)}
+    item = _json(line)
+    if isinstance(item, str):
+        return {"expr": item}
+    if not isinstance(item, dict):
+        raise ExpressionError("the line is a list", seen=item, remedy="Write one expression per line.")
+    if "expr" not in item and is_export(item):
+        return exported_item(item, on_skip)
+    if "expr" not in item and "filter" in item and (dialect_of(item) or (dialect and not _is_pattern(item))):
+        item["expr"] = item.pop("filter")
+    elif dialect in ("eventbridge", "sns") and isinstance(item.get("expr", []), list):
+        return {"expr": _text(line)}  # a bare pattern, whose fields may have any name
+    if "expr" not in item:
+        if item.keys() & (ITEM_KEYS | _EXPRESSION_SYNONYMS):
             raise ExpressionError(
-                "the subscription has no member `expr`",
-                seen=list(found),
-                remedy='Name its expression "expr".',
+                "the subscription has no member `expr`", seen=list(item), remedy='Name its expression "expr".'
             )
-        else:
-            item = found if "expr" in found else {"expr": found}
+        return {"expr": item}
     unknown = sorted(item.keys() - ITEM_KEYS)
     if unknown:
         raise ExpressionError(
@@ -95,6 +119,10 @@ def _any_item(line: bytes) -> dict[str, Any]:
             remedy='Correct them, or move them into "metadata".',
         )
     return item
+
+
+def _is_pattern(found: dict[str, Any]) -> bool:
+    return all(isinstance(value, list | dict) for value in found.values())
 
 
 def _text(line: bytes) -> str:

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import AsyncClient, Client, Matches, Notification, Pending, Subscription
     from pubsub_cluster.cluster import Cluster
     from pubsub_cluster.embedded import Engine
+    from pubsub_cluster.language.dialects.sns_messages import sns_event
     from pubsub_cluster.language.errors import (
         AuthenticationError,
         BusyError,
@@ -89,6 +90,7 @@ __all__ = [
     "read_batches",
     "read_events",
     "read_subscriptions",
+    "sns_event",
 ]
 
 _HOMES = {
@@ -135,6 +137,7 @@ _HOMES = {
     "read_batches": "readers",
     "read_events": "readers",
     "read_subscriptions": "readers",
+    "sns_event": "language.dialects.sns_messages",
     "point": "language.syntax.python_form",
 }
 

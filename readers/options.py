@@ -43,6 +43,8 @@ class ReadOptions:
         Keys to use as `records` if a file is a wrapper around one of them.
     plain_text : bool
         Read text of no known format as events with the one field ``message``.
+    sns : bool
+        Convert the records that are SNS messages with `sns_event`.
     member : str, optional
         Read only the files whose path ends with these components.
     expansion_max : int
@@ -61,6 +63,7 @@ class ReadOptions:
     records: str | None = None
     wrappers: Sequence[str] = ()
     plain_text: bool = False
+    sns: bool = False
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
 

@@ -21,6 +21,7 @@ from pubsub_cluster.readers.containers import (
 )
 from pubsub_cluster.readers.formats.registry import Format, choose_format, event_text_format, format_named
 from pubsub_cluster.readers.options import ReadOptions
+from pubsub_cluster.readers.sns import with_sns_events
 from pubsub_cluster.readers.source import Source
 
 Inputs: TypeAlias = Input | Iterable[Input]
@@ -130,7 +131,10 @@ class Reader:
                     is_empty = False
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     done_bytes += block.stored_bytes
-                    yield block if tables else with_lines(block)
+                    if self.options.sns:
+                        yield with_sns_events(with_lines(block), source)
+                    else:
+                        yield block if tables else with_lines(block)
                 if is_empty:
                     source.note("no records were found.")
 

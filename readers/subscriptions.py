@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
+from pubsub_cluster.language.dialects import check_dialect
+from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.errors import CallerError, EventError, ExpressionError
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, read_item
-from pubsub_cluster.readers.blocks import BadLine, Block, OnBad, OnNote, parse_line
+from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, Format, refuse_markup
@@ -30,7 +33,10 @@ class LineReader(Reader):
 
 
 class SubscriptionReader(Reader):
-    """Reads subscriptions as `Client.subscribe_many` takes them. The parameters are those of `Reader`."""
+    """Reads subscriptions as `Client.subscribe_many` takes them.
+
+    `dialect` applies to those that name none. The other parameters are those of `Reader`.
+    """
 
     def __init__(
         self,
@@ -39,7 +45,11 @@ class SubscriptionReader(Reader):
         *,
         on_bad: OnBad | None = None,
         on_note: OnNote | None = None,
+        dialect: str | None = None,
     ) -> None:
+        if dialect is not None:
+            check_dialect(dialect)
+        self._dialect = dialect
         options = replace(options or ReadOptions(), text_columns=("*",))
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
 
@@ -48,19 +58,27 @@ class SubscriptionReader(Reader):
     ) -> Iterator[tuple[Block, int, dict[str, Any]]]:
         """Yield each subscription after its block and number; see `read_item` for the arguments."""
         for block in self.blocks():
-            is_table = block.format in _TABLES
+            is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             for number, line in zip(block.numbers, block.lines, strict=True):
                 try:
-                    item = read_item(_row_item(line) if is_table else line, owner, as_it_is)
+                    record = _row_item(line, self._dialect) if is_table else line
+                    item = read_item(record, owner, as_it_is, self._dialect, on_skip)
                 except CallerError as error:
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
                     yield block, number, item
 
+    def _note(self, path: str, text: str) -> None:
+        self._on_note(Note(path, text))
+
     def _text_format(self, source: Source) -> Format:
+        if source.head.strip() == b"{":
+            source.wait_for_lines(4)  # a pipe may deliver an exported list line by line
         head = source.head.lstrip()
-        if source.options.records is None and not _WRAPPER.match(head):
+        if source.options.records is None and RULE_LIST.match(head):
+            source.options = replace(source.options, records="Rules")
+        if source.options.records is None and (self._dialect or not _WRAPPER.match(head)):
             # The lists in an expression are no reason for a hint about wrappers.
             source.options = replace(source.options, records=".")
         if JSON.detect(head) or (re.match(rb'\[\s*"', head) and b"\n" not in head.rstrip()):
@@ -89,7 +107,7 @@ class SubscriptionReader(Reader):
         return _LINES
 
 
-def _row_item(line: bytes) -> bytes:
+def _row_item(line: bytes, dialect: str | None) -> bytes:
     """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata."""
     item: dict[str, Any] = {}
     extra = {}
@@ -97,7 +115,7 @@ def _row_item(line: bytes) -> bytes:
         key, value = re.sub("[ -]", "_", name.lower()), cell.strip() if isinstance(cell, str) else cell
         if key not in ITEM_KEYS:
             extra[name] = value
-        elif key in ("expr", "metadata") and isinstance(value, str) and value.startswith("{"):
+        elif key == "metadata" and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
         elif value != "":
             item[key] = value
@@ -105,17 +123,25 @@ def _row_item(line: bytes) -> bytes:
         raise ExpressionError(
             "the row has no expression", seen=[*item, *extra], remedy="Put it in a column named expr."
         )
+    expression = item["expr"]
+    if isinstance(expression, str) and expression.startswith("{") and not item.get("dialect", dialect):
+        item["expr"] = parse_line(expression.encode())
     if extra and isinstance(metadata := item.get("metadata", {}), dict):
         item["metadata"] = extra | metadata
     return encode_record(item)
 
 
 def read_subscriptions(
-    inputs: Inputs, *, owner: str | None = None, on_bad: OnBad | None = None, **options: Any
+    inputs: Inputs,
+    *,
+    owner: str | None = None,
+    dialect: str | None = None,
+    on_bad: OnBad | None = None,
+    **options: Any,
 ) -> Iterator[dict[str, Any]]:
     """Yield the subscriptions of files, folders or archives, for `subscribe_many`.
 
-    `owner` applies to those that name none. The other arguments are those of `read_events`.
+    `owner` and `dialect` apply to those that name none. The other arguments are those of `read_events`.
     """
-    reader = SubscriptionReader(inputs, ReadOptions(**options), on_bad=on_bad)
+    reader = SubscriptionReader(inputs, ReadOptions(**options), on_bad=on_bad, dialect=dialect)
     return (item for _, _, item in reader.items(owner))

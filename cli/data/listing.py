@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_lines, error_text, json_option, note
+from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.language.errors import LimitError, PubSubError, UnknownIdError
 from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX
 from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
     from pubsub_cluster.client import Client
 
-LINE_KEYS = ("id", "owner", "expr", *OPTIONAL_KEYS[2:])
+LINE_KEYS = ("id", "owner", "dialect", "expr", *OPTIONAL_KEYS[2:])
 
 
 @click.command("list")
@@ -33,7 +34,7 @@ def list_(connect: Callable[[], Client], ids: tuple[str, ...], owner: str | None
     """Print subscriptions, one per line.
 
     Lists all subscriptions, oldest first, or those with the given ids. With or without --json, each line is
-    a JSON object that `load` accepts: id, owner, expr (as written), valid_from and valid_until
+    a JSON object that `load` accepts: id, owner, dialect, expr (as written), valid_from and valid_until
     (microseconds since the epoch) and metadata. Unset fields are omitted. An unknown id is reported on
     standard error, with --json also as an object with "id" and "error", and the exit code is 1.
 
@@ -79,4 +80,5 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
 
 def line_of(description: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of an output line, omitting the handle and unset values."""
-    return {key: description[key] for key in LINE_KEYS if description[key] is not None}
+    fields = description | item_fields(description["expr"])
+    return {key: fields[key] for key in LINE_KEYS if fields.get(key) is not None}

@@ -21,7 +21,13 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
-from pubsub_cluster.cli.inputs import print_note, schema_in, schema_option, subscription_options
+from pubsub_cluster.cli.inputs import (
+    dialect_option,
+    print_note,
+    schema_in,
+    schema_option,
+    subscription_options,
+)
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import sigma_options
@@ -143,6 +149,7 @@ class _DryRun:
     metavar="EVENTS",
     help="Log file or folder to sample for the cost estimates of --dry-run; repeatable.",
 )
+@dialect_option
 @schema_option
 @subscription_options
 @sigma_options
@@ -159,6 +166,7 @@ def load(
     sample_paths: tuple[str, ...],
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
+    dialect: str | None,
     schema_file: Path | None,
     read_options: ReadOptions,
     as_json: bool,
@@ -170,6 +178,9 @@ def load(
     or row with "expr" and optionally "id", "owner", "metadata" (an object), "valid_from" and "valid_until"
     (a date, RFC 3339 or microseconds since the epoch). Lines that start with # are comments. Bad lines are
     skipped and reported by number, and the exit code is then 1.
+
+    A "dialect" member overrides --dialect. The output of `aws events list-rules` and of
+    `aws sns get-subscription-attributes` needs neither (see docs/guides/dialects.md).
 
     With --format sigma, each PATH is a rule file, folder or zip archive. The rule's id becomes the
     subscription id; its title, level and tags become metadata. An unsupported rule is reported with the
@@ -192,6 +203,8 @@ def load(
     if file_format == "sigma":
         from pubsub_cluster.cli.data.load_sigma import load_into, read_rules, show_rules
 
+        if dialect:
+            raise click.UsageError("--dialect is for subscriptions, not for Sigma rules.")
         if sample_paths and not dry_run:
             raise click.UsageError("--sample requires --dry-run.")
         found = read_rules(paths, logsources_file, assumed, pipelines)
@@ -208,7 +221,7 @@ def load(
     from pubsub_cluster.readers import SubscriptionReader
 
     begin, tally = time.monotonic(), LoadTotals()
-    reader = SubscriptionReader(paths, read_options, on_bad=tally.refuse, on_note=print_note)
+    reader = SubscriptionReader(paths, read_options, on_bad=tally.refuse, on_note=print_note, dialect=dialect)
     with contextlib.ExitStack() as stack:
         if dry_run:
             client = cast("Client", _DryRun(schema_in(schema_file)))

@@ -15,7 +15,7 @@ from pubsub_cluster.cli.common import (
     note,
     parse_expression,
 )
-from pubsub_cluster.cli.inputs import print_note
+from pubsub_cluster.cli.inputs import dialect_option, print_note
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.language.timestamps import parse_timestamp
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("expression")
+@dialect_option
 @click.option("--id", "subscription_id", help="Subscription id [default: assigned by the cluster].")
 @click.option("--owner", help="Owner to notify of matches (see `listen`).")
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 def subscribe(
     connect: Callable[[], Client],
     expression: str,
+    dialect: str | None,
     subscription_id: str | None,
     owner: str | None,
     valid_from: str | None,
@@ -62,7 +64,7 @@ def subscribe(
     """
     with connect() as client:
         made = client.subscribe(
-            parse_expression(expression),
+            parse_expression(expression, dialect),
             id=subscription_id,
             owner=owner,
             valid_from=parse_timestamp("--valid-from", valid_from),
@@ -75,6 +77,7 @@ def subscribe(
 @click.command()
 @click.argument("subscription_id", metavar="ID")
 @click.argument("expression")
+@dialect_option
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive); `none` clears it.")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive); `none` clears it.")
 @cluster_options
@@ -83,6 +86,7 @@ def update(
     connect: Callable[[], Client],
     subscription_id: str,
     expression: str,
+    dialect: str | None,
     valid_from: str | None,
     valid_until: str | None,
     as_json: bool,
@@ -104,7 +108,7 @@ def update(
         if text is not None
     }
     with connect() as client:
-        made = client.update(subscription_id, parse_expression(expression), **given)
+        made = client.update(subscription_id, parse_expression(expression, dialect), **given)
     _print_made("Updated", made, as_json)
 
 

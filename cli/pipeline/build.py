@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.inputs import dialect_option, print_note
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -46,6 +47,7 @@ MEBIBYTE = 1 << 20
     type=click.IntRange(1),
     help="Approximate maximum part size in MiB [default: a quarter of an executor's memory].",
 )
+@dialect_option
 @cores_option
 @json_option
 def build(
@@ -57,6 +59,7 @@ def build(
     statistics_dir: str | None,
     parts: int | None,
     part_mb: int | None,
+    dialect: str | None,
     cores: int | None,
     as_json: bool,
 ) -> None:
@@ -92,7 +95,7 @@ def build(
         from pubsub_cluster.tuner.messages import STATISTICS_FILE
 
         made = build_layouts(
-            read_subscriptions(spark, subscriptions, owner),
+            read_subscriptions(spark, subscriptions, owner, dialect, print_note),
             output,
             schema=schema,
             events=None if events is None else spark.read.parquet(absolute(events)),

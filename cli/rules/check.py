@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,7 @@ from pubsub_cluster.cli.common import (
     resolve_data_dir,
 )
 from pubsub_cluster.cli.inputs import (
+    dialect_option,
     event_options,
     options_for,
     print_bad,
@@ -29,6 +31,7 @@ from pubsub_cluster.cli.inputs import (
     schema_option,
 )
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 
@@ -51,6 +54,7 @@ _FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|parquet|gz|zst|zip|y
 @click.option("--time-limit", "time_limit_s", type=click.FloatRange(0), default=30.0, show_default=True,
               metavar="SECONDS", help="Stop testing events after this long.")  # fmt: skip
 @click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning.")
+@dialect_option
 @schema_option
 @event_options
 @cluster_options
@@ -62,6 +66,7 @@ def check(
     examples: int,
     time_limit_s: float,
     strict: bool,
+    dialect: str | None,
     schema_file: Path | None,
     read_options: ReadOptions,
     as_json: bool,
@@ -93,9 +98,11 @@ def check(
         with connect() as client:
             cluster_schema, limits, payloads = client.sample()
         schema = schema if schema_file else cluster_schema
-    candidates, invalid_count = _read_candidates(subject, schema, limits, as_json)
+    candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json)
     if not candidates:
         raise CallerError("there is no valid subscription to check", seen=subject)
+    if all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates):
+        read_options = replace(read_options, sns=True)
     reader = Reader(events, options_for(read_options, False, schema), on_bad=print_bad, on_note=print_note)
     if events:
         payloads = _payloads(reader)
@@ -120,7 +127,7 @@ def check(
 
 
 def _read_candidates(
-    subject: str, schema: Schema, limits: Limits, as_json: bool
+    subject: str, dialect: str | None, schema: Schema, limits: Limits, as_json: bool
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
     from pubsub_cluster.client.changes import expression_json
@@ -129,16 +136,16 @@ def _read_candidates(
     from pubsub_cluster.readers import BadLine, SubscriptionReader
 
     if not (subject == "-" or os.path.exists(subject) or _FILE_NAME.fullmatch(subject)):
-        return [({}, Candidate(expression_json(parse_expression(subject)), schema, limits))], 0
+        return [({}, Candidate(expression_json(parse_expression(subject, dialect)), schema, limits))], 0
 
     def on_bad(bad: BadLine) -> None:
         print_bad(bad)
         if as_json:
             emit_json({"file": bad.path, "line": bad.line, "error": bad.error.to_dict()})
 
-    reader, found = SubscriptionReader(subject, on_bad=on_bad, on_note=print_note), []
+    reader, found = SubscriptionReader(subject, on_bad=on_bad, on_note=print_note, dialect=dialect), []
     for block, number, item in reader.items():
-        origin = {"file": block.path, "line": number, "id": item.get("id"), "expr": item["expr"]}
+        origin = {"file": block.path, "line": number, "id": item.get("id"), **item_fields(item["expr"])}
         try:
             window = window_given(item.get("valid_from"), item.get("valid_until"))
             found.append((origin, Candidate(expression_json(item["expr"]), schema, limits, window)))

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
-from pubsub_cluster.cli.inputs import event_options, options_for, print_note, schema_in, schema_option
+from pubsub_cluster.cli.inputs import (
+    dialect_option,
+    event_options,
+    options_for,
+    print_note,
+    schema_in,
+    schema_option,
+)
 from pubsub_cluster.cli.output.render import counted, fields, printable
 from pubsub_cluster.cli.rules.match import read_rules, renames, rules_options
 from pubsub_cluster.cli.rules.sigma_options import sigma_options
@@ -43,6 +50,7 @@ NEAREST_MAX = 1_000
 @click.option("--sigma", "is_sigma", is_flag=True,
               help="Normalise the event, a log line, for a cluster's Sigma rules.")  # fmt: skip
 @sigma_options
+@dialect_option
 @schema_option
 @event_options
 @rules_options
@@ -60,6 +68,7 @@ def explain(
     is_sigma: bool,
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
+    dialect: str | None,
     schema_file: Path | None,
     read_options: ReadOptions,
     maps: tuple[str, ...],
@@ -94,22 +103,26 @@ def explain(
     if (assumed or pipelines) and not rule_paths:
         raise click.UsageError("--logsource and --pipeline need --rules")
     renamed = renames(maps, map_file)
-    is_expression = rule is not None and not rule_paths and not _names_cluster() and _is_expression(rule)
+    is_expression = (
+        rule is not None and not rule_paths and not _names_cluster() and _is_expression(rule, dialect)
+    )
     needs_source = nearest_count is not None or not is_expression
     if schema_file is not None and needs_source and not rule_paths:
         raise click.UsageError("--schema is for an expression or --rules; a cluster has its own")
     with _source(
-        rule_paths, logsources_file, schema_file, connect, is_sigma, assumed, pipelines, needs_source
+        rule_paths, logsources_file, schema_file, connect, is_sigma, assumed, pipelines, dialect, needs_source
     ) as source:
         form = _form(source, renamed, logsources_file, schema_file)
         options = options_for(
             replace(read_options, member=member, plain_text=bool(assumed)), form.is_sigma, form.schema
         )
+        if dialect == "sns" or (source is not None and source.is_sns):
+            options = replace(options, sns=True)
         values, number = read_event(form, event_file, line, options)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
             result |= _explain_one(
-                rule, None if is_expression else source, form.schema, values, full, as_json
+                rule, dialect, None if is_expression else source, form.schema, values, full, as_json
             )
         if nearest_count is not None and source is not None:
             result["nearest"] = _nearest(source, values, nearest_count, as_json)
@@ -122,7 +135,7 @@ def _names_cluster() -> bool:
     return given.get("data_dir") is not None or given.get("endpoint") is not None
 
 
-def _is_expression(text: str) -> bool:
+def _is_expression(text: str, dialect: str | None) -> bool:
     """Return whether RULE is an expression, possibly mistyped, rather than an id."""
     from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.errors import PubSubError
@@ -130,7 +143,7 @@ def _is_expression(text: str) -> bool:
     from pubsub_cluster.language.syntax.text_lexer import BARE_NAME
 
     try:
-        expression_from_any(parse_expression(text))
+        expression_from_any(parse_expression(text, dialect))
     except PubSubError:
         return text.lstrip().startswith("{") or " " in text.strip()
     return BARE_NAME.fullmatch(text) is None or text.upper() in ("TRUE", "FALSE")  # a lone name is an id
@@ -145,6 +158,7 @@ def _source(
     is_sigma: bool,
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
+    dialect: str | None,
     is_needed: bool,
 ) -> Iterator[Source | None]:
     """Give the rules of the files, else the cluster's subscriptions if they are needed."""
@@ -152,7 +166,7 @@ def _source(
     from pubsub_cluster.language.errors import ClusterError
 
     if rule_paths:
-        yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines))
+        yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect))
     elif is_needed:
         try:
             client = connect()
@@ -224,7 +238,13 @@ def read_event(form: EventForm, source: str, line: int | None, options: ReadOpti
 
 
 def _explain_one(
-    rule: str, source: Source | None, schema: Schema, values: Values, full: bool, as_json: bool
+    rule: str,
+    dialect: str | None,
+    source: Source | None,
+    schema: Schema,
+    values: Values,
+    full: bool,
+    as_json: bool,
 ) -> dict[str, Any]:
     from pubsub_cluster.cli.common import parse_expression
     from pubsub_cluster.language.lint.linter import lint
@@ -238,8 +258,8 @@ def _explain_one(
 
     subject = None
     if source is None:
-        expression = expression_from_any(parse_expression(rule))
-        for finding in lint(parse_expression(rule), schema):
+        expression = expression_from_any(parse_expression(rule, dialect))
+        for finding in lint(parse_expression(rule, dialect), schema):
             note(f"Warning: {finding}")
     else:
         subject, expression = source.find(rule)

@@ -68,6 +68,7 @@ class Source(Protocol):
     """A collection of rules or subscriptions, identified by opaque keys."""
 
     schema: Schema
+    is_sns: bool
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events that they are written for."""
@@ -97,7 +98,7 @@ class RuleSource:
 
     def __init__(self, book: RuleBook, table: Any) -> None:
 
-        self.schema = book.schema
+        self.schema, self.is_sns = book.schema, book.is_sns
         self._book, self._table = book, table
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
@@ -158,6 +159,7 @@ class ClusterSource:
 
         self.schema = Schema.from_json(client.hello()["schema"])
         self._client, self._is_sigma = client, is_sigma
+        self.is_sns = False  # a cluster matches events as they are published
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events as the cluster would take them."""

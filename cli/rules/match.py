@@ -16,6 +16,7 @@ from pubsub_cluster.cli.common import EXIT_ERROR, json_option, note
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inputs import (
     attribute_names,
+    dialect_option,
     event_options,
     options_for,
     print_note,
@@ -96,6 +97,7 @@ def read_rules(
     schema_file: Path | None = None,
     assumed: Sequence[str] = (),
     pipelines: Sequence[Path] = (),
+    dialect: str | None = None,
 ) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
     from pubsub_cluster.language.errors import StartError
@@ -103,11 +105,20 @@ def read_rules(
 
     if schema_file is not None and any(map(is_sigma, paths)):
         raise click.UsageError("--schema is for subscriptions; Sigma rules compare all values as text")
+    if dialect and any(map(is_sigma, paths)):
+        raise click.UsageError("--dialect is for subscriptions, not for Sigma rules")
     if (assumed or pipelines) and not any(map(is_sigma, paths)):
         raise click.UsageError("--logsource and --pipeline are for Sigma rules")
     table = logsource_table(logsources_file, assumed)
     try:
-        book = read_book(paths, table, schema=schema_in(schema_file), on_note=print_note, pipelines=pipelines)
+        book = read_book(
+            paths,
+            table,
+            schema=schema_in(schema_file),
+            on_note=print_note,
+            pipelines=pipelines,
+            dialect=dialect,
+        )
     except ImportError as error:
         raise StartError(
             f"Sigma rules cannot be read: {error}",
@@ -130,6 +141,7 @@ def read_rules(
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per detection as CSV.")
 @click.option("--with-event", is_flag=True, help="Add the event to each detection of --json or --csv.")
 @sigma_options
+@dialect_option
 @schema_option
 @event_options
 @rules_options
@@ -144,6 +156,7 @@ def match(
     with_event: bool,
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
+    dialect: str | None,
     schema_file: Path | None,
     read_options: ReadOptions,
     maps: tuple[str, ...],
@@ -176,14 +189,16 @@ def match(
     if as_csv and as_json:
         raise click.UsageError("--csv and --json are mutually exclusive: choose one")
     renamed = renames(maps, map_file)
-    book, table = read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines)
+    book, table = read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect)
     if min_level is not None:
         book = book.at_least(min_level)
     every, book = book, book.valid_at(time.time_ns() // 1_000)
     invalid_count = len(every.rules) - len(book.rules)
     options = replace(options_for(read_options, book.is_sigma, book.schema), plain_text=bool(assumed))
     if not book.is_sigma:
-        options = replace(options, attributes=attribute_names(book.expressions))
+        options = replace(
+            options, attributes=attribute_names(book.expressions), sns=options.sns or book.is_sns
+        )
     run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
     note_some("Warning", book.warnings)

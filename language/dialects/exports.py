@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster.language.dialects.sns import SUBSCRIPTION_KEYS
 from pubsub_cluster.language.errors import ExpressionError
 
+SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
 RULE_LIST = re.compile(rb'\s*\{\s*("NextToken"\s*:[^,]*,\s*)?"Rules"\s*:\s*\[\s*(\]|\{\s*"[A-Z])')
 """The start of the output of ``aws events list-rules``."""
 
@@ -54,8 +54,12 @@ def _is_rule(record: dict[str, Any]) -> bool:
 
 
 def _attributes(record: dict[str, Any]) -> dict[str, Any]:
-    inner = record.get("Attributes")
-    return inner if isinstance(inner, dict) else record
+    match record:
+        case {"Attributes": dict(inner)}:
+            return inner
+        case {"Subscriptions": [dict(first), *_]}:  # a listing, which is recognised only to be refused
+            return _picked(first, "SubscriptionArn")
+    return record
 
 
 def _picked(record: dict[str, Any], *keys: str) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from pubsub_cluster.language.dialects.exports import SUBSCRIPTION_KEYS
 from pubsub_cluster.language.dialects.pattern_json import decode_pattern
 from pubsub_cluster.language.dialects.patterns import translate_pattern
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE, HAS_OBJECT
@@ -17,7 +18,6 @@ from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import Atom, Expression, Operator
 from pubsub_cluster.language.limits import Limits
 
-SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
 _ATTRIBUTES, _BODY = _SCOPES = ("MessageAttributes", "MessageBody")
 
 

@@ -13,6 +13,7 @@ from pubsub_cluster.language.checks.storage import SHAPE, check_of
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
+from pubsub_cluster.language.dialects import dialect_of
 from pubsub_cluster.language.expression import TEXT_OPERATORS, And, Atom, predicates_of, with_full_names
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint import rules
@@ -131,6 +132,12 @@ class Linter:
         if _is_text(expression) and (doubtful := list(filter(rules.has_doubtful_name, suspects))):
             text = decoded(expression)
             yield from (rules.name_finding(one, text, self.schema) for one in doubtful[:NAMES_CHECKED_MAX])
+        elif (
+            b'"sql"' in expression
+            and len(expression) <= TEXT_BYTES_MAX
+            and dialect_of(given := decoded(expression))
+        ):
+            yield from (rules.selector_finding(one, given["filter"], self.schema) for one in suspects)
 
 
 def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Any
 
+from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import (
     Atom,
@@ -71,7 +72,7 @@ class EventProfile:
     def _findings(self, expression: Expression) -> Iterator[Finding | None]:
         for predicate, scope in islice(predicates_of(expression), PREDICATES_MAX):
             for name in (full_name(path, scope) for path in paths_of(predicate)):
-                if not self._kinds[name]:
+                if not self._kinds[name] and not self._is_other_sns_form(name):
                     finding = missing_finding(name, self._names)
                     if finding is None:
                         yield Finding("unknown_attribute", f"no event has a value for {cited(name)}.")
@@ -89,6 +90,13 @@ class EventProfile:
                         yield Finding(
                             "type_mismatch", f"{cited(name)} is used in arithmetic but holds no number."
                         )
+
+    def _is_other_sns_form(self, name: str) -> bool:
+        """Return whether a missing name is expected: SNS filters cover both messages and plain bodies."""
+        in_body = f"{ENVELOPE}.Message.{name}"
+        return name.startswith(f"{ENVELOPE}.") or (
+            in_body in self._kinds and any(f"{each}.".startswith(f"{in_body}.") for each in self._names)
+        )
 
     def _of_atom(self, atom: Atom) -> Finding | None:
         names = [name for name in (atom.attribute, atom.other) if name is not None]

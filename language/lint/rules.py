@@ -94,6 +94,18 @@ def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | N
     return Finding("bare_word", f"{start}; {advice}")
 
 
+def selector_finding(predicate: Predicate, selector: str, schema: Schema) -> Finding | None:
+    """Check an equality of two properties in a SQL selector; brackets or a declaration confirm it."""
+    name = predicate.other
+    if name is None or predicate.text_operator != "=" or schema.get(name) or f"[{name}]" in selector:
+        return None
+    return Finding(
+        "bare_word",
+        f"{cited(predicate.attribute)} is compared with the property {cited(name)}; a string needs single "
+        "quotes. If you mean the property, put it in [brackets].",
+    )
+
+
 def interval_findings(text: str) -> Iterator[Finding]:
     """Check intervals as they are written; compiling loses their brackets, and drops empty ones."""
     for found in _INTERVALS.finditer(text):

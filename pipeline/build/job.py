@@ -37,7 +37,7 @@ from pubsub_cluster.pipeline.build.parts import (
     PlacedFragment,
     place,
 )
-from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES
+from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, with_dialect
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
@@ -228,6 +228,7 @@ def _rows(subscriptions: DataFrame) -> DataFrame:
             limit=["id", "expr"],
             remedy="Prepare them: pubsub-cluster pipeline prepare",
         )
+    subscriptions = with_dialect(subscriptions)
     wanted = []
     for name, kind in COLUMNS.items():
         column = F.col(name) if name in known else F.lit(None)

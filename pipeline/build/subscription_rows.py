@@ -7,6 +7,7 @@ an id gets a digest of its bytes as id, so the second of two identical lines is 
 from __future__ import annotations
 
 import hashlib
+import io
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import PurePath
 from typing import Any
@@ -18,20 +19,32 @@ from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
+from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.protocol.subscription_lines import read_item
+from pubsub_cluster.readers import BadLine, SubscriptionReader
+from pubsub_cluster.readers.blocks import OnNote
+from pubsub_cluster.readers.formats.json_text import is_documents
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")
 COMPRESSED_ENDINGS = (".gz", ".bz2", ".zst")
 SPARK_TYPES = {pa.string(): "string", pa.int64(): "long"}
 LINE_COLUMNS = {name: kind for name, kind in COLUMNS.items() if name != "handle"}
 DIGEST_BYTES = 12
+_LINE_TYPES = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in LINE_COLUMNS.items())
+_HEAD_LINES, _HEAD_WIDTH = 4, 4_096
 
 
-def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | None = None) -> DataFrame:
+def read_subscriptions(
+    spark: SparkSession,
+    paths: Sequence[str],
+    owner: str | None = None,
+    dialect: str | None = None,
+    on_note: OnNote | None = None,
+) -> DataFrame:
     """Read subscriptions, adding the source file of each.
 
     Parameters
@@ -39,8 +52,10 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
     spark : SparkSession
     paths : sequence of str
         Read as text if the name ends in one of `LINE_ENDINGS` (optionally compressed), otherwise as Parquet.
-    owner : str, optional
-        Default owner.
+    owner, dialect : str, optional
+        For subscriptions that name none.
+    on_note : callable, optional
+        As for `Reader`; it is told of exported rules that are left out.
 
     Raises
     ------
@@ -50,7 +65,12 @@ def read_subscriptions(spark: SparkSession, paths: Sequence[str], owner: str | N
     found: DataFrame | None = None
     for path in map(absolute, paths):
         try:
-            rows = _lines(spark, path) if is_line_file(path) else _table(spark, path)
+            if not is_line_file(path):
+                rows = with_dialect(_table(spark, path), dialect)
+            elif _has_documents(spark, path):
+                rows = _documents(spark, path, dialect, on_note)
+            else:
+                rows = _lines(spark, path, dialect)
             _ = rows.schema  # force analysis, which Spark Connect defers
         except (PySparkException, Py4JError) as error:
             bad = bad_file(error)
@@ -88,33 +108,74 @@ def _table(spark: SparkSession, path: str) -> DataFrame:
     return spark.read.parquet(path).withColumn("file", F.col("_metadata.file_path"))
 
 
-def _lines(spark: SparkSession, path: str) -> DataFrame:
+def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:
+    """Wrap each ``expr`` in the dialect that its row names, or else in `default`."""
+    if "expr" not in table.columns or (default is None and "dialect" not in table.columns):
+        return table
+    named = (
+        F.nullif(F.col("dialect").cast("string"), F.lit("")) if "dialect" in table.columns else F.lit(None)
+    )
+    dialect, text = F.coalesce(named, F.lit(default)), F.col("expr")
+    wrapped = F.to_json(F.struct(dialect.alias("dialect"), text.alias("filter")))
+    is_bare = dialect.isNotNull() & ~text.startswith('{"dialect":"')
+    return table.withColumn("expr", F.when(is_bare, wrapped).otherwise(text)).drop("dialect")
+
+
+def _has_documents(spark: SparkSession, path: str) -> bool:
+    """Return whether a file is JSON that cannot be split into lines."""
+    if ".json" not in PurePath(path).suffixes:
+        return False
+    lines = spark.read.text(path).select(F.substring("value", 1, _HEAD_WIDTH)).take(_HEAD_LINES)
+    head = "\n".join(line[0] for line in lines).encode()
+    is_utf16 = b"\0" in head  # as Windows PowerShell saves a command's output
+    return is_utf16 or is_documents(head) or RULE_LIST.match(head) is not None
+
+
+def _documents(spark: SparkSession, path: str, dialect: str | None, on_note: OnNote | None) -> DataFrame:
+    """Read JSON documents, such as exported rules, on the driver."""
+    rows: list[dict[str, Any]] = []
+
+    def on_bad(bad: BadLine) -> None:
+        rows.append(_refused_row(f"record {bad.line}", bad.path, bad.error))
+
+    for name, content in spark.read.format("binaryFile").load(path).select("path", "content").collect():
+        file = io.BytesIO(content)
+        file.name = name
+        for _, _, item in SubscriptionReader(file, on_bad=on_bad, on_note=on_note, dialect=dialect).items():
+            rows.append(row_of_line(msgspec.json.encode(item), name))
+    return spark.createDataFrame([tuple(map(row.get, LINE_COLUMNS)) for row in rows], _LINE_TYPES)
+
+
+def _lines(spark: SparkSession, path: str, dialect: str | None) -> DataFrame:
     lines = spark.read.text(path).select(F.encode("value", "utf-8"), F.col("_metadata.file_path"))
 
     def rows(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        return map(rows_of_lines, batches)
+        return (rows_of_lines(batch, dialect) for batch in batches)
 
-    types = [f"{name} {SPARK_TYPES[kind]}" for name, kind in LINE_COLUMNS.items()]
-    return lines.mapInArrow(rows, ", ".join(types))
+    return lines.mapInArrow(rows, _LINE_TYPES)
 
 
-def rows_of_lines(batch: pa.RecordBatch) -> pa.RecordBatch:
+def rows_of_lines(batch: pa.RecordBatch, dialect: str | None = None) -> pa.RecordBatch:
     """Return lines (bytes, and the file of each) as rows of `LINE_COLUMNS`; empty ones are left out."""
     lines, files = batch.column(0).to_pylist(), batch.column(1).to_pylist()
-    found = [row_of_line(line, file) for line, file in zip(lines, files, strict=True) if line.strip()]
+    found = [
+        row for line, file in zip(lines, files, strict=True) if (row := row_of_line(line, file, dialect))
+    ]
     arrays = [pa.array([row.get(name) for row in found], kind) for name, kind in LINE_COLUMNS.items()]
     return pa.RecordBatch.from_arrays(arrays, names=list(LINE_COLUMNS))
 
 
-def row_of_line(line: bytes, file: str | None = None) -> dict[str, Any]:
-    """Parse a line into a row; an invalid line yields a row with its error."""
+def row_of_line(line: bytes, file: str | None = None, dialect: str | None = None) -> dict[str, Any]:
+    """Parse a line into a row, which has the error of an invalid line and is empty for a skipped one."""
     try:
-        item = read_item(line, None)
-        assert item is not None
-        return {**_row_of_item(item, line), "file": file}
+        item = read_item(line, None, dialect=dialect)
+        return {} if item is None else {**_row_of_item(item, line), "file": file}
     except PubSubError as error:
-        text = line.decode(errors="replace")
-        return {"expr": text, "file": file, "error": str(error), "code": error.code}
+        return _refused_row(line.decode(errors="replace"), file, error)
+
+
+def _refused_row(text: str, file: str | None, error: PubSubError) -> dict[str, Any]:
+    return {"expr": text, "file": file, "error": str(error), "code": error.code}
 
 
 def _row_of_item(item: dict[str, Any], line: bytes) -> dict[str, Any]:

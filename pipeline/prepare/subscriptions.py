@@ -16,6 +16,7 @@ import pyarrow as pa
 from pyspark.sql import DataFrame, Observation, SparkSession, Window
 from pyspark.sql import functions as F
 
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.errors import CallerError, DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
@@ -123,7 +124,7 @@ class SubscriptionPreparer:
         owner = check_name(item.get("owner", DEFAULT_OWNER), what="owner", limits=self._limits)
         valid_from, valid_until = window_given(item.get("valid_from"), item.get("valid_until"))
         metadata = encode_metadata(item.get("metadata"), self._limits)
-        body = expression_to_json(self._tree(item["expr"]))
+        body = item["expr"] if dialect_of(item["expr"]) else expression_to_json(self._tree(item["expr"]))
         form = self._expressions.normalised(body)
         found = self._linter.check(form, msgspec.json.encode(item["expr"]), valid_from, valid_until)
         return {
@@ -147,7 +148,7 @@ class SubscriptionPreparer:
 
     def rows(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Prepare rows with ``expr``, optional subscription columns and `PLACES`."""
-        names = [name for name in ("expr", *OPTIONAL_KEYS) if name in batch.schema.names]
+        names = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in batch.schema.names]
         columns = [_given(batch, name) for name in names]
         rows = [dict(zip(names, values, strict=True)) for values in zip(*columns, strict=True)]
         return self._table(
@@ -159,7 +160,10 @@ class SubscriptionPreparer:
         """Return a row of a table as a subscription."""
         if row["expr"] is None:
             raise ExpressionError("the expression is missing", remedy="Give it in the column `expr`.")
-        item = read_item(row["expr"].encode(errors="surrogatepass"), None)
+        if dialect := row.get("dialect"):
+            item: dict[str, Any] | None = {"expr": in_dialect(row["expr"], dialect)}
+        else:
+            item = read_item(row["expr"].encode(errors="surrogatepass"), None)
         if item is None or item.keys() != {"expr"}:
             raise ExpressionError("column `expr` holds no expression", seen=row["expr"])
         item |= {name: value for name, value in row.items() if name != "expr" and value is not None}
@@ -228,7 +232,7 @@ def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
         return numbered(table, table, FILE, ROW).select(F.col(LINE).alias("line"), FILE, ROW)
     if "expr" not in table.columns:
         raise CallerError("the table has no column `expr`", seen=data_columns(table), remedy="Rename it.")
-    known = [name for name in ("expr", *OPTIONAL_KEYS) if name in table.columns]
+    known = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in table.columns]
     return table.select(*known, FILE, ROW)
 
 

@@ -114,6 +114,7 @@ def _note_doubts(source: Source) -> None:
     if (
         path
         and source.options.records is None
+        and not source.options.sns
         and (path.lower() == "records" or not _NEXT_DOCUMENT.search(source.head))
     ):
         source.note(

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pubsub_cluster.language.dialects import dialect_of
 from pubsub_cluster.language.errors import ExpressionError, PubSubError
 from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
@@ -58,6 +59,7 @@ class BookRule(NamedTuple):
     where: str
     window: tuple[int | None, int | None] = UNBOUNDED
     logsource: LogSource = LogSource()
+    dialect: str | None = None
 
     def is_valid_at(self, now_us: int) -> bool:
         """Return whether the rule is valid at `now_us`, in microseconds since the epoch."""
@@ -104,6 +106,11 @@ class RuleBook:
     schema: Schema = EMPTY_SCHEMA
     findings: list[tuple[str, int, Sequence[Finding]]] = field(default_factory=list)  # by path and line
     warnings: tuple[str, ...] = ()
+
+    @property
+    def is_sns(self) -> bool:
+        """Whether the rules are all SNS policies, so that SNS messages should be decoded for them."""
+        return {rule.dialect for rule in self.rules} == {"sns"}
 
     def form(self, renamed: dict[str, str], logsources: Any = None) -> EventForm:
         """Return the form of events that the rules are written for.
@@ -188,6 +195,7 @@ def read_book(
     schema: Schema = EMPTY_SCHEMA,
     on_note: OnNote | None = None,
     pipelines: Sequence[Path] = (),
+    dialect: str | None = None,
 ) -> RuleBook:
     """Read the rules of some files.
 
@@ -200,6 +208,8 @@ def read_book(
     limits : Limits
     pipelines : sequence of Path
         Of Sigma rules.
+    dialect : str, optional
+        Of subscriptions that name none.
 
     Raises
     ------
@@ -218,7 +228,7 @@ def read_book(
         )
     if kinds == {True}:
         return _sigma_book(paths, logsources, limits, pipelines)
-    return _subscription_book(paths, limits, schema, on_note)
+    return _subscription_book(paths, limits, schema, on_note, dialect)
 
 
 def _sigma_book(
@@ -242,7 +252,7 @@ def _sigma_book(
 
 
 def _subscription_book(
-    paths: Sequence[Path], limits: Limits, schema: Schema, on_note: OnNote | None
+    paths: Sequence[Path], limits: Limits, schema: Schema, on_note: OnNote | None, dialect: str | None
 ) -> RuleBook:
     book = RuleBook([], [], [], [], False, schema)
 
@@ -251,7 +261,8 @@ def _subscription_book(
 
     known: set[str] = set()
     compiler, linter = ExpressionReader(schema, limits), Linter(schema)
-    for block, number, item in SubscriptionReader(paths, on_bad=on_bad, on_note=on_note).items():
+    reader = SubscriptionReader(paths, on_bad=on_bad, on_note=on_note, dialect=dialect)
+    for block, number, item in reader.items():
         where = f"{block.file}:{number}"
         if where in known:  # files of the same name in two folders
             where = f"{block.path}:{number}"
@@ -272,6 +283,6 @@ def _subscription_book(
             book.refused.append(Refusal(where, str(item.get("id", "")), str(error)))
             continue
         known.add(rule_id)
-        book.rules.append(BookRule(rule_id, rule_id, "", (), where, window))
+        book.rules.append(BookRule(rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression)))
         book.expressions.append(tree)
     return book

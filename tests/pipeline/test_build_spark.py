@@ -169,7 +169,7 @@ def test_lines_are_what_load_takes() -> None:
     }
     named = [row_of_line(b"a = 1")["id"], row_of_line(b" a = 1\n")["id"], row_of_line(b"a = 2")["id"]]
     assert named[0] == named[1] != named[2] and row_of_line(b"a = 1")["expr"] == '"a = 1"'
-    for line in (b"[1]", b'{"expr": 1, "id": 3}', b'{"expr": "a", "valid_from": true}', b"\xff", b'{"x'):
+    for line in (b"[1]", b'{"expr": 1, "id": []}', b'{"expr": "a", "valid_from": true}', b"\xff", b'{"x'):
         row = row_of_line(line, "f")
         assert row["code"] and row["error"] and row["file"] == "f" and "id" not in row
     batch = pa.record_batch({"line": [b"a = 1", b" ", b"["], "file": ["f", "f", "f"]})
@@ -207,3 +207,17 @@ def test_the_command_builds_from_lines_and_tables(spark: SparkSession, tmp_path:
         pipeline, ["build", str(tmp_path / "some.lines"), "--output", str(tmp_path / "other")]
     )
     assert isinstance(taken.exception, CallerError) and ".ndjson, .jsonl, .json, .txt" in str(taken.exception)
+
+
+def test_dialects_in_exports_lines_and_tables(spark: SparkSession, tmp_path: Path) -> None:
+    rules = [
+        {"Name": state, "State": state, "EventPattern": '{"b": [0]}'} for state in ("ENABLED", "DISABLED")
+    ]
+    (tmp_path / "rules.json").write_text(json.dumps({"Rules": rules}, indent=4))
+    (tmp_path / "selectors.txt").write_text("-- a comment\nb = 0x1\n")
+    table = {"id": ["x", "y"], "expr": ["b = 2L", '{"b": [3]}'], "dialect": [None, "sns"]}
+    pq.write_table(pa.table(table), tmp_path / "table.parquet")
+    arguments = [*map(str, tmp_path.iterdir()), "--dialect", "sql", "--output", str(tmp_path / "layout")]
+    result = CliRunner().invoke(pipeline, ["build", *arguments], catch_exceptions=False)
+    assert result.exit_code == 0 and "skipped the disabled rule" in result.stderr, result.stderr
+    assert list(map(len, found_in(open_folder(tmp_path / "layout"))))[:5] == [1, 1, 1, 1, 0]

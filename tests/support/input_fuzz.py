@@ -36,6 +36,7 @@ from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.messages import Answer, Op, PublishRequest, request_frames
 from pubsub_cluster.protocol.multipart import REQUESTS, multipart_frames
+from tests.support.random_filters import random_pattern, random_selector
 
 SEED_SIZE_MAX = 400
 INPUT_CPU_S_MAX = 10.0
@@ -114,6 +115,20 @@ def _read_message(data: bytes) -> None:
             decode_payload(shape.batch, shape.buffers(request.buffers), EMPTY_SCHEMA, DEFAULT_LIMITS)
 
 
+def _dialect_target(dialect: str, draw: Callable[[random.Random], str]) -> Target:
+    return Target(
+        lambda: [draw(random.Random(seed)).encode() for seed in range(100)],
+        lambda data: _read_expression(
+            orjson.dumps({"dialect": dialect, "filter": data.decode(errors="replace")})
+        ),
+    )
+
+
+def _sns_subscription(rng: random.Random) -> str:
+    scope = rng.choice(("MessageAttributes", "MessageBody"))
+    return f'{{"FilterPolicy": {random_pattern(rng)}, "FilterPolicyScope": "{scope}", "TopicArn": "arn"}}'
+
+
 TARGETS = {
     "protocol": Target(_messages, _read_message),
     "text": Target(
@@ -123,6 +138,9 @@ TARGETS = {
     "json": Target(
         lambda: [orjson.dumps(expression_to_json(tree)) for tree in _vector_expressions()], _read_expression
     ),
+    "eventbridge": _dialect_target("eventbridge", random_pattern),
+    "sns": _dialect_target("sns", _sns_subscription),
+    "sql": _dialect_target("sql", random_selector),
 }
 
 

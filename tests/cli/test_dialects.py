@@ -1,0 +1,142 @@
+"""Filters of other systems through files, commands, clients and storage, and their guide."""
+
+import asyncio
+import io
+import json
+import re
+import time
+from pathlib import Path
+
+import pytest
+
+from pubsub_cluster import AsyncClient, Cluster, Engine, ExpressionError, read_subscriptions
+from tests.cli.rules.test_check import run
+
+ROOT = Path(__file__).parents[2]
+RULES, EVENTS = (ROOT / "examples" / "eventbridge" / name for name in ("rules.json", "events.ndjson"))
+GUIDE = (ROOT / "docs" / "guides" / "dialects.md").read_text()
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PUBSUB_CLUSTER_DATA", str(tmp_path / "none"))
+
+
+def printed(*arguments):
+    result = run(*arguments, "--json")
+    assert result.exit_code == 0, result.stderr
+    return list(map(json.loads, result.stdout.splitlines()))
+
+
+def test_the_guide(monkeypatch):
+    monkeypatch.chdir(ROOT)
+    command, output = re.search(r"\$ pubsub-cluster (.*?)\n(.*?)```", GUIDE, re.DOTALL).groups()
+    result = run(*command.split())
+    assert (result.exit_code, result.stdout.split()) == (0, output.split())
+    assert "disabled rule old-orders" in result.stderr and "scheduled rule nightly-report" in result.stderr
+    for code in re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL):
+        exec(code, {})
+
+
+def test_exported_rules_in_every_layout():
+    rules = json.loads(RULES.read_text())["Rules"]
+    rules[1]["EventBusName"] = "ops"
+    for data in (
+        json.dumps({"NextToken": "x", "Rules": rules}).encode(),
+        json.dumps({"Rules": rules}, indent=4).replace("\n", "\r\n").encode("utf-16"),
+        "\n".join(json.dumps({"Rules": page}, indent=4) for page in ([], rules[:1], rules[1:])).encode(),
+        json.dumps(rules, indent=2).encode(),
+        "\n".join(map(json.dumps, rules)).encode(),
+    ):
+        with pytest.warns(UserWarning, match="skipped the"):
+            items = list(read_subscriptions(io.BytesIO(data)))
+        assert [item["id"] for item in items] == ["bulk-cables", "ops/instance-down"]
+        assert items[0]["expr"]["filter"] == rules[0]["EventPattern"]
+
+
+@pytest.mark.parametrize(
+    ("dialect", "text"),
+    [
+        ("sql", "-- a comment\nid IN ('x', 'y')\n"),
+        ("sql", "[id] LIKE 'x%'"),
+        ("sql", "\"id\" LIKE 'x%'"),
+        ("sql", '{"dialect": null, "expr": "id LIKE \'x*\'"}'),
+        ("sql", '{"id": "a", "dialect": "sns", "filter": {"id": ["x"]}}'),
+        ("eventbridge", '{"id": [{"prefix": "x"}]}'),
+        ("eventbridge", '{\n  "id": ["x"],\n  "filter": [{"exists": false}]\n}'),
+        ("sns", '{"id": "a", "expr": {"id": ["x", null]}}'),
+        (None, 'dialect,expr\nsns,"{""id"": [""x""]}"\n'),
+    ],
+)
+def test_files_of_filters(dialect, text):
+    Path("filters").write_text(text)
+    Path("events").write_text('{"id": "z"}\n{"id": "x"}\n')
+    option = ["--dialect", dialect] if dialect else []
+    assert [each["line"] for each in printed("match", "--rules", "filters", "events", *option)] == [2]
+    assert printed("check", "filters", "--events", "events", *option)[0]["match_count"] == 1
+    assert printed("load", "--dry-run", "filters", *option)[0]["valid"] == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*read as one record")
+def test_exported_sns_subscriptions_on_messages():
+    policy = {"FilterPolicy": '{"n": [1]}'}
+    subscriptions = {"all": {}, "attribute": policy, "body": policy | {"FilterPolicyScope": "MessageBody"}}
+    with open("sns.json", "w") as file:
+        for arn, own in subscriptions.items():
+            common = {"SubscriptionArn": arn, "TopicArn": "t", "RawMessageDelivery": "false"}
+            print(json.dumps({"Attributes": common | own}, indent=4), file=file)
+    messages = [
+        {"TopicArn": "t", "Message": "text", "MessageAttributes": {"n": {"Type": "Number", "Value": "1"}}},
+        {"Records": [{"Sns": {"TopicArn": topic, "Message": '{"n": 1}'}} for topic in ("other", "t")]},
+    ]
+    Path("events").write_text("\n".join(map(json.dumps, messages)))
+    found = [(each["line"], each["title"]) for each in printed("match", "--rules", "sns.json", "events")]
+    assert found == [(1, "all"), (1, "attribute"), (2, "all"), (2, "body")]
+    checked = printed("check", "sns.json", "--events", "events", "--strict")
+    assert [each["match_count"] for each in checked] == [2, 1, 1]
+    with pytest.raises(ExpressionError, match="get-subscription-attributes"):
+        list(
+            read_subscriptions(io.BytesIO(b'{"Subscriptions": [{"SubscriptionArn": "a", "TopicArn": "t"}]}'))
+        )
+
+
+def test_explain():
+    for subject in (["--rules", RULES, "instance-down"], ["--dialect", "sql", "detail.state LIKE 's%'"]):
+        results = [printed("explain", *subject, "--event", EVENTS, "--line", line)[0] for line in (3, 4)]
+        assert [each["holds"] for each in results] == [False, True]
+
+
+@pytest.mark.cluster
+def test_a_cluster_keeps_filters_as_written(tmp_path):
+    pattern, selector, event = {"a": [None]}, "n  like 'x%'", {"a": None, "n": "xy"}
+
+    async def subscribe(data_dir):
+        async with AsyncClient(data_dir, timeout_s=120) as client:
+            return await client.subscribe(pattern, dialect="sns", id="null")
+
+    with Cluster() as cluster, cluster.client(timeout_s=120) as client:
+        data = ("--data", cluster.data_dir)
+        client.publish([event, {"n": "z"}], valid_until=time.time_ns() // 1_000 + 10**9)
+        assert asyncio.run(subscribe(cluster.data_dir)).retained.count == 1
+        assert client.preview(selector, [event], dialect="sql").match_count == 1
+        client.update("null", pattern, dialect="eventbridge")
+        printed("subscribe", '{"b": [1]}', "--dialect", "sns", "--id", "like", *data)
+        printed("update", "like", selector, "--dialect", "sql", *data)
+        assert printed("load", RULES, *data)[0]["loaded"] == 2
+        listed = printed("list", *data)
+        assert [(each["dialect"], each["expr"]) for each in listed[:2]] == [
+            ("eventbridge", pattern),
+            ("sql", selector),
+        ]
+        Path("listed").write_text(run("list", *data).stdout)
+        assert printed("load", "listed", "--replace", *data)[0]["replaced"] == 4
+        client.backup(tmp_path / "backup")
+        client.restore(tmp_path / "backup")
+        assert printed("list", *data) == listed
+        assert not client.verify()["differences"]
+        assert client.publish([event], ids=True).ids_of(0) == ["null", "like"]
+    engine = Engine.load(tmp_path / "backup")
+    engine.update("like", "NOT m > 1", dialect="sql")
+    assert engine.match(event) == ["null"] and engine.explain("null", event).matches
+    assert engine.preview(pattern, [event, {}], dialect="sns").match_count == 1
