@@ -91,3 +91,14 @@ def check_limit(limit_name: str, seen: int, limit: int, what: str, remedy: str) 
     """Raise `LimitError` if `seen` exceeds `limit`. `what` is a plural noun phrase for the message."""
     if seen > limit:
         raise LimitError(f"too many {what}", seen=seen, limit=limit, remedy=remedy, limit_name=limit_name)
+
+
+def check_depth(depth: int, limits: Limits) -> None:
+    """Raise `LimitError` for more than `limits.nesting_depth_max` levels of connectives."""
+    check_limit(
+        "nesting_depth_max",
+        depth,
+        limits.nesting_depth_max,
+        "levels of nested connectives",
+        "Flatten the expression: `and` and `or` take any number of operands.",
+    )

@@ -25,10 +25,9 @@ from pubsub_cluster.language.compiler.canonical import canonical_literal, inters
 from pubsub_cluster.language.compiler.split import ADDED_LEVELS, split
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Or
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.syntax.wellformed import check_depth
 
 
 class _NeedsCheck(Exception):

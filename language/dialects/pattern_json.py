@@ -10,7 +10,7 @@ import re
 from typing import Any, TypeAlias
 
 from pubsub_cluster.language.errors import ExpressionError, TextSyntaxError
-from pubsub_cluster.language.syntax.text_lexer import check_unicode, error_at
+from pubsub_cluster.language.positions import check_unicode, error_at
 
 Place: TypeAlias = tuple[int, ...]
 """The index of a member or item at each level."""

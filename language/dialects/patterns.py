@@ -16,8 +16,7 @@ from pubsub_cluster.language.dialects.pattern_fields import OPERATORS, Field, ab
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place, decode_pattern
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import ELEMENT, Expression, Quantified
-from pubsub_cluster.language.limits import Limits, check_limit
-from pubsub_cluster.language.syntax.wellformed import QUANTIFIER_LEVELS, check_depth
+from pubsub_cluster.language.limits import Limits, check_depth, check_limit
 
 _Combination: TypeAlias = dict[str, Field]
 _Fields: TypeAlias = list[tuple[str, Field]]
@@ -89,7 +88,7 @@ class _Translator:
 
         The first `scope` characters name the enclosing ``ANY``.
         """
-        check_depth(depth, self._limits)
+        check_depth(depth, self._limits)  # each level adds an ANY and an AND
         for parent, group in groupby(fields, lambda pair: pair[0][: pair[0].find(".", start) + 1] or pair[0]):
             yield any_of(self._options(list(group), parent, scope, depth))
 
@@ -105,7 +104,7 @@ class _Translator:
             if field.may_be_present:
                 if rest := fields[index + 1 :]:
                     inner = [(name, replace(field, may_be_absent=False)), *rest]
-                    conjuncts = self.conditions(inner, len(parent), len(parent), depth + QUANTIFIER_LEVELS)
+                    conjuncts = self.conditions(inner, len(parent), len(parent), depth + 2)
                     present: Expression = Quantified((_relative(parent[:-1], scope),), all_of(conjuncts))
                 else:
                     present = field.present(_relative(name, scope))

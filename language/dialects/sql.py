@@ -11,9 +11,8 @@ from pubsub_cluster.language.dialects.sql_logic import Operand, Truth
 from pubsub_cluster.language.dialects.trees import TRUE
 from pubsub_cluster.language.errors import ExpressionError, TextSyntaxError
 from pubsub_cluster.language.expression import Expression, Reference
-from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.syntax.text_lexer import error_at
-from pubsub_cluster.language.syntax.wellformed import check_depth
+from pubsub_cluster.language.limits import Limits, check_depth
+from pubsub_cluster.language.positions import error_at
 
 T = TypeVar("T")
 

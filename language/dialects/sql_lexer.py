@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from pubsub_cluster.language.budget import check_tokens
 from pubsub_cluster.language.limits import INT64_MIN
-from pubsub_cluster.language.syntax.text_lexer import check_unicode, error_at
+from pubsub_cluster.language.positions import check_unicode, error_at
 
 _KEYWORDS = frozenset({"AND", "OR", "NOT", "BETWEEN", "IN", "LIKE", "ESCAPE", "IS", "NULL"})
 _TOKEN = re.compile(

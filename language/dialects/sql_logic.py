@@ -9,6 +9,7 @@ import re
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
+from pubsub_cluster.language.arithmetic import KIND_OF, calculate, values_compare
 from pubsub_cluster.language.budget import QUICK_COST_MAX, spend_expansion
 from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of, like
 from pubsub_cluster.language.errors import ExpressionError
@@ -26,8 +27,6 @@ from pubsub_cluster.language.expression import (
     Presence,
     Reference,
 )
-from pubsub_cluster.language.reference.computed import KIND_OF, calculate, values_compare
-from pubsub_cluster.language.syntax.comparisons import compare
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +91,17 @@ def comparison(sign: str, left: Operand, right: Operand) -> Truth:
         return condition(values_compare(Operator(sign), left, right))
     if Arithmetic in kinds and kinds & {str, bool}:
         raise ExpressionError("arithmetic can be compared only with a number")
-    return _if_known(compare(Operator(sign), left, right), left, right)
+    return _if_known(_compare(sign, left, right), left, right)
+
+
+def _compare(sign: str, left: Any, right: Any) -> Expression:
+    if Arithmetic in (type(left), type(right)):
+        return Comparison(Operator(sign), left, right)
+    if not isinstance(left, Reference):
+        return Atom(_name(right), Operator(sign.translate(str.maketrans("<>", "><"))), left)
+    if isinstance(right, Reference):
+        return Atom(_name(left), Operator(sign), other=_name(right))
+    return Atom(_name(left), Operator(sign), right)
 
 
 def between(value: Operand, lo: Any, hi: Any, negated: bool) -> Truth:

@@ -11,13 +11,12 @@ from pubsub_cluster.language.dialects.sql import translate_selector
 from pubsub_cluster.language.errors import ExpressionError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.syntax.wellformed import check_tree
 
 _FRONT_ENDS = {"eventbridge": translate_pattern, "sns": translate_policy, "sql": translate_selector}
 
 
 def translate(wrapped: dict[str, Any], limits: Limits) -> Expression:
-    """Return the well-formed tree of ``{"dialect": ..., "filter": ...}``.
+    """Return the tree of ``{"dialect": ..., "filter": ...}``, which still needs `check_tree`.
 
     Raises
     ------
@@ -27,6 +26,4 @@ def translate(wrapped: dict[str, Any], limits: Limits) -> Expression:
     if wrapped.keys() != {"dialect", "filter"}:
         raise ExpressionError("wrong members for a filter", seen=list(wrapped), limit=["dialect", "filter"])
     check_dialect(wrapped["dialect"])
-    tree = _FRONT_ENDS[wrapped["dialect"]](wrapped["filter"], limits)
-    check_tree(tree, limits)
-    return tree
+    return _FRONT_ENDS[wrapped["dialect"]](wrapped["filter"], limits)

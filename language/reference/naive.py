@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NoReturn, TypeAlias
 
+from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, values_compare
 from pubsub_cluster.language.checks.domains import check_domains
 from pubsub_cluster.language.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
 from pubsub_cluster.language.event_tree import element_values, tree_of
@@ -32,7 +33,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.raw_batch import Value
-from pubsub_cluster.language.reference.computed import COMPARE, KIND_OF, computed_holds, values_compare
+from pubsub_cluster.language.reference.computed import computed_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
 from pubsub_cluster.language.syntax.wellformed import check_tree

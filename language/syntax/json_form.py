@@ -54,7 +54,14 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.language.limits import (
+    DEFAULT_LIMITS,
+    INT64_MAX,
+    INT64_MIN,
+    Limits,
+    check_depth,
+    check_limit,
+)
 from pubsub_cluster.language.syntax.comparisons import compare
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_hints import json_operator_hint
@@ -65,9 +72,9 @@ from pubsub_cluster.language.syntax.wellformed import (
     WITHOUT_CONSTANT,
     check_atom,
     check_computed,
-    check_depth,
     check_node_count,
     check_path,
+    check_tree,
     checked_constant,
     list_node_count,
 )
@@ -118,7 +125,8 @@ def expression_from_json(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expressio
     if type(obj) is dict and "dialect" in obj:
         from pubsub_cluster.language.dialects.translate import translate
 
-        return translate(obj, limits)
+        check_tree(tree := translate(obj, limits), limits)
+        return tree
     return _Reader(limits).node(obj, 0)
 
 

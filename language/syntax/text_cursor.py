@@ -13,15 +13,10 @@ from pubsub_cluster.language.expression import (
     full_name,
 )
 from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_hints import hint, text_instead
-from pubsub_cluster.language.syntax.text_lexer import (
-    Token,
-    TokenKind,
-    error_at,
-    quoted,
-    tokens_of,
-)
+from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted, tokens_of
 from pubsub_cluster.language.syntax.wellformed import (
     WITH_TEXT,
 )

@@ -25,18 +25,13 @@ from pubsub_cluster.language.expression import (
     Quantified,
     full_name,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_depth
+from pubsub_cluster.language.positions import check_unicode
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.syntax.text_lexer import (
-    TokenKind,
-    check_unicode,
-)
+from pubsub_cluster.language.syntax.text_lexer import TokenKind
 from pubsub_cluster.language.syntax.text_predicates import COMPARISON_SIGNS, PredicateParser
 from pubsub_cluster.language.syntax.text_writer import format_text
-from pubsub_cluster.language.syntax.wellformed import (
-    check_depth,
-    check_tree,
-)
+from pubsub_cluster.language.syntax.wellformed import check_tree
 
 __all__ = ["format_text", "parse_text"]
 

@@ -21,13 +21,11 @@ from pubsub_cluster.language.expression import (
     at_path,
 )
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
+from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.syntax.comparisons import compare, term_test
 from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS
 from pubsub_cluster.language.syntax.text_hints import operator_hint, table_hint
-from pubsub_cluster.language.syntax.text_lexer import (
-    TokenKind,
-    error_at,
-)
+from pubsub_cluster.language.syntax.text_lexer import TokenKind
 from pubsub_cluster.language.syntax.text_terms import TermParser
 from pubsub_cluster.language.syntax.wellformed import (
     check_tree,

@@ -9,12 +9,10 @@ from pubsub_cluster.language.expression import (
     Arithmetic,
     Reference,
 )
+from pubsub_cluster.language.limits import check_depth
 from pubsub_cluster.language.syntax.text_cursor import Cursor
 from pubsub_cluster.language.syntax.text_lexer import (
     TokenKind,
-)
-from pubsub_cluster.language.syntax.wellformed import (
-    check_depth,
 )
 
 _DATE: Final = re.compile(r"[0-9]{1,4}/[0-9]{1,2}/[0-9]{1,4}\b")

@@ -32,7 +32,14 @@ from pubsub_cluster.language.expression import (
     Within,
     paths_of,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.language.limits import (
+    DEFAULT_LIMITS,
+    INT64_MAX,
+    INT64_MIN,
+    Limits,
+    check_depth,
+    check_limit,
+)
 from pubsub_cluster.language.values import check_name, utf8_size_bytes
 
 WITHOUT_CONSTANT: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS})
@@ -249,17 +256,6 @@ def check_node_count(node_count: int, limits: Limits) -> None:
         limits.nodes_per_subscription_max,
         "connectives, predicates and list members in one subscription",
         "Split it into several subscriptions.",
-    )
-
-
-def check_depth(depth: int, limits: Limits) -> None:
-    """Raise `LimitError` for more than `limits.nesting_depth_max` levels of connectives."""
-    check_limit(
-        "nesting_depth_max",
-        depth,
-        limits.nesting_depth_max,
-        "levels of nested connectives",
-        "Flatten the expression: `and` and `or` take any number of operands.",
     )
 
 
