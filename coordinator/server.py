@@ -36,6 +36,7 @@ from pubsub_cluster.coordinator.handlers.listen import ListenHandler
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.resize import resize
 from pubsub_cluster.coordinator.handlers.schema import SchemaHandler
+from pubsub_cluster.coordinator.handlers.search import search
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting, matching_status
 from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
@@ -381,6 +382,7 @@ class Coordinator:
         self.building.form_groups(now_s)
         self.maintenance.tick(now_s)
         self.refusals.tick(now_s)
+        self.publishing.activity.tick()
         self.access.audit.tick(now_s)
 
     def _close(self) -> None:
@@ -449,6 +451,12 @@ class Coordinator:
             case Op.SAMPLE:
                 recent = self.publishing.recent[who.scope.tenant]
                 return Reply({"schema": self.registry.schema.to_json()}, [recent.encoded()])
+            case Op.SEARCH:
+                return Reply(search(self.registry, self.store, header, who.scope))
+            case Op.HISTORY:
+                return Reply(self.publishing.activity.history(who.scope.tenant, header.get("since", 0)))
+            case Op.TAIL:
+                return Reply(self.publishing.activity.tail(who.scope.tenant, header.get("after", 0)))
             case Op.STATUS:
                 return Reply(self._status_for(who))
             case Op.WHOAMI:
@@ -592,6 +600,7 @@ class Coordinator:
                     extra=event("restarting", child=f"worker {worker_idx}"),
                 )
                 self.resources.count.add("worker_restarts", 1)
+                self.publishing.activity.mark("restart", worker=worker_idx)
                 self.resources.check_segments()
             self.carry_out(self.scheduler.worker_died(worker_idx, self.resources.task_of(worker_idx), now_s))
             return
@@ -634,6 +643,7 @@ class Coordinator:
                     self.publishing.divided(batch_no)
                 case todo.GenerationPublished(generation):
                     self.building.published(generation)
+                    self.publishing.activity.mark("swap", generation=generation)
                 case todo.UnlinkSegment(segment):
                     unlink_segment(segment)
                     self.building.unlinked(segment)

@@ -46,6 +46,9 @@ class Op(enum.StrEnum):
     ACKNOWLEDGE = "acknowledge"
     FORGET = "forget"
     SAMPLE = "sample"
+    SEARCH = "search"
+    HISTORY = "history"
+    TAIL = "tail"
     STATUS = "status"
     STATS = "stats"
     TUNE = "tune"
@@ -94,13 +97,16 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.LIST: Fields(optional=frozenset({"after"})),
     Op.PUBLISH: Fields(
         frozenset({"batch", "batch_id", "publisher"}),
-        frozenset({"answer", "ids", "at", "sizes", "valid_until"}),
+        frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run"}),
     ),
     Op.LISTEN: Fields(optional=frozenset({"owner", "durable", "window", "records", "unmatched"})),
     Op.UNLISTEN: Fields(optional=frozenset({"owner", "durable", "unmatched"})),
     Op.ACKNOWLEDGE: Fields(frozenset({"number", "sequence"})),
     Op.FORGET: Fields(frozenset({"owner", "durable"})),
     Op.SAMPLE: Fields(),
+    Op.SEARCH: Fields(frozenset({"text"}), frozenset({"after", "limit"})),
+    Op.HISTORY: Fields(optional=frozenset({"since"})),
+    Op.TAIL: Fields(optional=frozenset({"after"})),
     Op.STATUS: Fields(),
     Op.STATS: Fields(frozenset({"kind"}), frozenset({"names", "top"})),
     Op.TUNE: Fields(frozenset({"action"}), frozenset({"name", "value", "path"})),
@@ -130,6 +136,9 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.ACKNOWLEDGE: frozenset(),
     Op.FORGET: frozenset({"forgotten"}),
     Op.SAMPLE: frozenset({"schema"}),
+    Op.SEARCH: frozenset({"items", "next", "scanned"}),
+    Op.HISTORY: frozenset({"since", "until", "points", "marks"}),
+    Op.TAIL: frozenset({"events"}),
     Op.STATUS: frozenset(),
     Op.STATS: frozenset({"since", "items"}),
     Op.TUNE: frozenset(),
@@ -156,6 +165,7 @@ DESCRIBED_EXPRESSIONS_MAX = 100
 STATS_KINDS = ("subscription", "owner", "group")
 COUNTED_ITEMS, COUNTED_ITEMS_MAX = 20, 1_000
 """Default and maximum number of items in a ``stats`` reply."""
+SEARCH_LENGTH_MAX = 1_000
 LISTED_MAX = 1_000
 LISTED_SIZE_BYTES_MAX = 1 << 20
 """Limits per page: subscriptions, and approximate bytes. A single subscription may exceed the latter."""
@@ -286,6 +296,7 @@ class PublishHeader(msgspec.Struct, forbid_unknown_fields=True):
     at: Any = None
     valid_until: Any = None
     sizes: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
+    dry_run: Any = False
 
 
 class PublishRequest(NamedTuple):

@@ -27,6 +27,7 @@ from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity
 from pubsub_cluster.client.matches import Matches, matches_from_reply
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
+from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.reporting import report_refused
@@ -45,7 +46,7 @@ AnswerName: TypeAlias = Literal["handles", "counts", "none"]
 _Pending = TypeVar("_Pending")
 
 
-class Calls(AccountCalls, AdminCalls, PreviewCalls, SchemaCalls):
+class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls):
     """The calls shared by `Client` and `AsyncClient`."""
 
     def __init__(self, session: Session, publisher: str | None) -> None:
@@ -280,6 +281,12 @@ class Calls(AccountCalls, AdminCalls, PreviewCalls, SchemaCalls):
             error.fields["published_count"] = sum(map(len, parts))
             raise
         return report_refused(joined_matches(parts), strict)
+
+    async def dry_run(self, batch: Batch) -> Matches:
+        """Return what `publish` would with ``ids=True``, but notify nobody and count no match."""
+        publication = await self._publication(batch, "handles", True, None, None)
+        fields = {**publication.fields, "dry_run": True}
+        return _matches(await self._session.ask(Op.PUBLISH, fields, publication.buffers), publication)
 
     async def receive(self, timeout_s: float = 0.0) -> int:
         """Process `publish_soon` replies and notification callbacks; return how many there were.

@@ -124,7 +124,7 @@ class BatchService:
         header, limits = request.header, self._config.limits
         publisher = check_name(header.publisher, what="publisher", limits=limits, error=ProtocolError)
         batch_id = check_name(header.batch_id, what="batch id", limits=limits, error=ProtocolError)
-        return ("batch", qualified(tenant, publisher), batch_id)
+        return ("dry run" if header.dry_run else "batch", qualified(tenant, publisher), batch_id)
 
     def read(self, key: tuple[str, ...], request: PublishRequest) -> Publication:
         """Validate the parts of a publish request that do not depend on cluster state.
@@ -145,6 +145,8 @@ class BatchService:
         if header.valid_until is not None:
             check_timestamp("valid_until", header.valid_until)
         options = (answer, bool(header.ids), header.at)
+        if header.dry_run:
+            return Publication(key, *options, form, request.buffers, size_bytes, alone=True, is_dry_run=True)
         return Publication(key, *options, form, request.buffers, size_bytes, valid_until=header.valid_until)
 
     @property
@@ -256,7 +258,7 @@ class BatchService:
         pages = [page for shard_pages in batch.pages.values() for page in shard_pages]
         batch.merged = merged = merge_pages(pages, batch.event_count, batch.catalogue)
         batch.match_count = len(merged.handles)
-        if batch.match_count:
+        if batch.match_count and not batch.group[0].is_dry_run:
             self._matched.add(merged.handles, batch.now_us)
         first = [0, *itertools.accumulate([publication.form.event_count for publication in batch.group])]
         parts = Parts(merged, first)
@@ -279,7 +281,7 @@ class BatchService:
             buffers = self._buffers(publication, parts, number, batch.catalogue)
         except LimitError as error:
             return Reply({}, error=error)
-        if publication.is_repeat:
+        if publication.is_repeat or publication.is_dry_run:
             return Reply(fields, buffers)
         if self._delivery.unmatched:
             self._notify_unmatched(publication, parts.part(number), [int(event) for event in refused])

@@ -61,6 +61,10 @@ class Publication(msgspec.Struct):
         Its events are retained until then.
     is_repeat : bool
         It is matched again only because its reply was too large to cache; nobody is notified.
+    is_dry_run : bool
+        It is only answered: not delivered, counted or sampled. Implies `alone`.
+    received_s : float
+        When it arrived, on the monotonic clock.
     """
 
     key: tuple[str, ...]
@@ -73,6 +77,7 @@ class Publication(msgspec.Struct):
     alone: bool = False
     valid_until: int | None = None
     is_repeat: bool = False
+    is_dry_run: bool = False
     received_s: float = 0.0
 
     @property

@@ -66,7 +66,7 @@ def describe(
             continue
         try:
             here = written or store.expressions([version])
-            expression = _written(here, version, description["id"])
+            expression = written_expression(here, version, description["id"])
             size_bytes += len(expression)
             _check_room(size_bytes, len(expression), registry.limits.batch_size_bytes_max)
             description["expr"] = orjson.Fragment(expression)
@@ -130,7 +130,7 @@ def list_page(
     size_bytes = 0
     for row, made in zip(page, versions, strict=True):
         name = unqualified(reader.subscription_id(row))
-        expression = _written(written, made, name)
+        expression = written_expression(written, made, name)
         size_bytes += len(expression) + len(name)
         if items and size_bytes > LISTED_SIZE_BYTES_MAX:
             following = int(handle[row])
@@ -139,7 +139,8 @@ def list_page(
     return {"items": items, "next": following, "version": version}
 
 
-def _written(expressions: dict[int, bytes], version: int, name: str) -> bytes:
+def written_expression(expressions: dict[int, bytes], version: int, name: str) -> bytes:
+    """Return one of `ChangeLog.expressions`; raise `StoreError` if it is missing."""
     if version not in expressions:
         raise StoreError(
             "the change log has no expression for this subscription",

@@ -18,6 +18,7 @@ import msgspec
 
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.redaction import redacted
+from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import Answered, BatchService, OpenBatch
@@ -62,6 +63,7 @@ class PublishHandler:
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
 
     def __post_init__(self) -> None:
+        self.activity = ActivityRecorder(self.scheduler.pool_manager)
         self.latency = LatencyHistogram()
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
@@ -165,6 +167,11 @@ class PublishHandler:
     def done(self, batch_no: int) -> None:
         """Finish a fully matched batch: merge, notify, reply, then release or sample its chunk."""
         batch, answered = self.batches.done(batch_no)
+        if batch.group[0].is_dry_run:
+            self.retained.closed(batch_no)
+            self.resources.slab.release(batch.chunk_idx)
+            self._answer(answered)
+            return
         count = self.resources.count
         count.add("events_matched", batch.event_count - len(batch.refused))
         count.add("matches", batch.match_count)
@@ -184,6 +191,7 @@ class PublishHandler:
         for publication, reply in answered:
             if reply.error is None and (recent := self.recent[publication.tenant]).is_due:
                 recent.add(publication.form.batch, publication.buffers, len(self.recent))
+        self.activity.add(batch, answered)
         self.release_chunk(batch)
 
     def refused(self, batch_no: int, error: PubSubError) -> None:

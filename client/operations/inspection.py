@@ -1,0 +1,40 @@
+"""Calls that look into a cluster at a bounded cost: search, history and tail."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pubsub_cluster.client.session import Session
+from pubsub_cluster.protocol.messages import LISTED_MAX, REPLY_FIELDS, Op
+
+
+class InspectionCalls:
+    """Part of `Calls`."""
+
+    _session: Session
+
+    async def search(self, text: str, *, after: int = 0, limit: int = LISTED_MAX) -> dict[str, Any]:
+        """Scan some subscriptions for those whose id, owner and expression contain every word of `text`.
+
+        Returns ``items``, the number ``scanned``, and ``next``: the `after` of the next call, or None at
+        the end. ``items`` can be empty before the end.
+        """
+        return await self._inspect(Op.SEARCH, text=text, after=after, limit=limit)
+
+    async def history(self, since: int = 0) -> dict[str, Any]:
+        """Return throughput and latency per second (``points``), and swaps and resizes (``marks``).
+
+        It covers at most 15 minutes. Pass a reply's ``until`` as `since` to get only what is new.
+        """
+        return await self._inspect(Op.HISTORY, since=since)
+
+    async def tail(self, after: int = 0) -> list[dict[str, Any]]:
+        """Return a sample of the latest events, matched and unmatched, whose ``at`` is above `after`.
+
+        Sampling starts with the first call and stops ten seconds after the last.
+        """
+        return list((await self._inspect(Op.TAIL, after=after))["events"])
+
+    async def _inspect(self, op: Op, **fields: Any) -> dict[str, Any]:
+        header = (await self._session.ask(op, fields)).header
+        return {name: header[name] for name in sorted(REPLY_FIELDS[op])}

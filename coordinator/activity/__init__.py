@@ -1,0 +1,1 @@
+"""Recent traffic, for the `history` and `tail` requests. Start at `recorder`."""

@@ -1,0 +1,117 @@
+"""Records finished batches and answers `history` and `tail`.
+
+The whole cluster's history is always recorded. A named tenant's history, and any tail, start with the first
+request for them and are dropped when the requests stop, so they cost nothing while nobody looks.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import time
+from collections import deque
+from typing import Any, TypeVar
+
+from pubsub_cluster.coordinator.activity.history import HISTORY_S, History
+from pubsub_cluster.coordinator.activity.tail import Tail
+from pubsub_cluster.coordinator.events.batches import Answered, OpenBatch
+from pubsub_cluster.coordinator.notifications.shard_merge import Parts
+from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.language.tenants import DEFAULT_TENANT
+
+MARKS_MAX = 1_000
+TAIL_IDLE_S = 10.0
+log = logging.getLogger("pubsub_cluster.coordinator")
+_Watched = TypeVar("_Watched", History, Tail)
+
+
+class ActivityRecorder:
+    """Histories and tails by tenant."""
+
+    def __init__(self, pools: PoolManager) -> None:
+        self._pools = pools
+        self._size = pools.pool.shards, pools.pool.replica_count
+        self._epoch_s = time.time() - time.monotonic()  # wall time that never steps back
+        self._cluster = History(int(self._now_s()))
+        self._marks: deque[dict[str, Any]] = deque(maxlen=MARKS_MAX)
+        self._histories: dict[str, tuple[History, float]] = {}  # each with its expiry time
+        self._tails: dict[str, tuple[Tail, float]] = {}
+
+    def _now_s(self) -> float:
+        return self._epoch_s + time.monotonic()
+
+    def mark(self, kind: str, **details: int) -> None:
+        """Record a change that may affect throughput."""
+        self._marks.append({"at_s": self._now_s(), "kind": kind, **details})
+
+    def add(self, batch: OpenBatch, answered: Answered) -> None:
+        """Record a matched batch."""
+        clock_s = time.monotonic()
+        now_s = self._epoch_s + clock_s
+        latencies_s = [clock_s - publication.received_s for publication in batch.group]
+        self._cluster.add(int(now_s), batch.event_count - len(batch.refused), batch.match_count, latencies_s)
+        if self._histories or self._tails:
+            try:
+                self._add_by_tenant(batch, answered, latencies_s, now_s)
+            except Exception:  # watching must never fail a batch
+                log.exception("could not record batch %s", batch.group[0].key)
+
+    def _add_by_tenant(
+        self, batch: OpenBatch, answered: Answered, latencies_s: list[float], now_s: float
+    ) -> None:
+        parts = None
+        for number, (publication, reply) in enumerate(answered):
+            if reply.error is not None or batch.merged is None:
+                continue
+            tenant, fields = publication.tenant, reply.fields
+            if tenant in self._histories:
+                events = fields["event_count"] - len(fields["refused"])
+                self._histories[tenant][0].add(
+                    int(now_s), events, fields["match_count"], [latencies_s[number]]
+                )
+            if tenant in self._tails and (tail := self._tails[tenant][0]).wants(now_s):
+                sizes = (one.form.event_count for one in batch.group)
+                parts = parts or Parts(batch.merged, [0, *itertools.accumulate(sizes)])
+                refused = [int(event_idx) for event_idx in fields["refused"]]
+                tail.add(publication, parts.part(number), refused, batch.catalogue, now_s)
+
+    def tick(self) -> None:
+        """Mark a resize once its workers are ready, and drop what nobody has asked for lately."""
+        pool = self._pools.pool
+        if (pool.shards, pool.replica_count) != self._size and all(one.ready for one in pool.members):
+            self._size = pool.shards, pool.replica_count
+            self.mark("resize", shards=pool.shards, replicas=pool.replica_count)
+        self._histories, self._tails = self._unexpired(self._histories), self._unexpired(self._tails)
+
+    def _unexpired(self, watched: dict[str, tuple[_Watched, float]]) -> dict[str, tuple[_Watched, float]]:
+        return {tenant: entry for tenant, entry in watched.items() if entry[1] > self._now_s()}
+
+    def history(self, tenant: str, since: Any) -> dict[str, Any]:
+        """Return the reply to `history`. Like `status`, it covers the cluster for the default tenant."""
+        history, marks, current = self._cluster, list(self._marks), int(self._now_s())
+        if tenant != DEFAULT_TENANT:
+            history = self._histories[tenant][0] if tenant in self._histories else History(current)
+            self._histories[tenant], marks = (history, current + HISTORY_S), []
+        first = min(current, max(_cursor("since", since), history.first_second, current - HISTORY_S))
+        return {
+            "since": first,
+            "until": current,
+            "points": [point._asdict() for point in history.between(first, current)],
+            "marks": [mark for mark in marks if first <= mark["at_s"] < current],
+        }
+
+    def tail(self, tenant: str, after: Any) -> dict[str, Any]:
+        """Return the reply to `tail`."""
+        tail = self._tails[tenant][0] if tenant in self._tails else Tail()
+        self._tails[tenant] = tail, self._now_s() + TAIL_IDLE_S
+        return {"events": tail.after(_cursor("after", after))}
+
+
+def _cursor(name: str, value: Any) -> int:
+    if type(value) is not int or not 0 <= value <= INT64_MAX:
+        raise ProtocolError(
+            f"`{name}` must be 0 or a time from a previous reply", seen=value, limit=INT64_MAX
+        )
+    return value

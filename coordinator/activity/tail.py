@@ -1,0 +1,78 @@
+"""A few of one tenant's events per second, with their matches."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from pubsub_cluster.coordinator.events.publish_queue import Publication
+from pubsub_cluster.coordinator.notifications.shard_merge import Merged
+from pubsub_cluster.language.tenants import unqualified
+from pubsub_cluster.protocol.batch import events_as_json
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+EVENTS_PER_S = 5
+"""Of each kind, matched and unmatched, so that the common kind does not hide the rare one."""
+REQUESTS_PER_S = 200
+"""Publish requests searched for those events."""
+KEPT_EVENTS = 50
+IDS_MAX = 5
+EVENT_SIZE_BYTES_MAX = 16 << 10
+
+
+class Tail:
+    """Keeps the first matched and unmatched events of each second."""
+
+    def __init__(self) -> None:
+        self._entries: deque[dict[str, Any]] = deque(maxlen=KEPT_EVENTS)
+        self._second = self._requests_left = self._last_us = 0
+        self._room: dict[bool, int] = {}  # by whether the event matched
+
+    def wants(self, now_s: float) -> bool:
+        """Return whether this second's budget allows a call of `add`."""
+        if int(now_s) != self._second:
+            self._second, self._requests_left = int(now_s), REQUESTS_PER_S
+            self._room = dict.fromkeys((True, False), EVENTS_PER_S)
+        return self._requests_left > 0 and any(self._room.values())
+
+    def add(
+        self,
+        publication: Publication,
+        merged: Merged,
+        refused: Sequence[int],
+        catalogue: CatalogueReader,
+        now_s: float,
+    ) -> None:
+        """Keep some events of a publication, whose matches are `merged`."""
+        self._requests_left -= 1
+        counts = np.diff(merged.offsets)
+        counts[list(refused)] = -1
+        chosen: list[int] = []
+        for is_matched, room in self._room.items():
+            found = np.flatnonzero(counts > 0 if is_matched else counts == 0)[:room]
+            self._room[is_matched] -= len(found)
+            chosen += found.tolist()
+        if not chosen:
+            return
+        chosen.sort()
+        events = events_as_json(publication.form.batch, publication.buffers, chosen)
+        for event_idx, event in zip(chosen, events, strict=True):
+            rows = merged.rows[merged.offsets[event_idx] : merged.offsets[event_idx + 1]]
+            self._last_us = max(self._last_us + 1, int(now_s * 1e6))  # unique, because it is the cursor
+            self._entries.append(
+                {
+                    "at": self._last_us,
+                    "publisher": unqualified(publication.key[1]),
+                    "match_count": len(rows),
+                    "ids": [unqualified(catalogue.subscription_id(row)) for row in rows[:IDS_MAX].tolist()],
+                    "json": event[:EVENT_SIZE_BYTES_MAX].decode(errors="replace"),
+                    "truncated": len(event) > EVENT_SIZE_BYTES_MAX,
+                }
+            )
+
+    def after(self, at_us: int) -> list[dict[str, Any]]:
+        """Return the events kept later than `at_us`, oldest first."""
+        return [entry for entry in self._entries if entry["at"] > at_us]

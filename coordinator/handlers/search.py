@@ -1,0 +1,96 @@
+"""The `search` request: one step of a scan through ids, owners and expressions.
+
+There is no text index. A step reads a bounded number of rows, so it blocks the event loop only briefly, and
+the client decides how far to go.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import orjson
+
+from pubsub_cluster.coordinator.handlers.describe import written_expression
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.language.tenants import Scope, unqualified
+from pubsub_cluster.protocol.messages import LISTED_MAX, LISTED_SIZE_BYTES_MAX, SEARCH_LENGTH_MAX
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+ROWS_PER_STEP_MAX = 1 << 16
+"""Including removed rows and those of other tenants, which are skipped in bulk."""
+ROWS_PER_READ = 1_000
+STEP_S = 0.005
+"""No further read starts after this much CPU time."""
+
+
+def search(registry: Registry, store: ChangeLog, header: dict[str, Any], scope: Scope) -> dict[str, Any]:
+    """Return the next subscriptions, in handle order, that contain every word of ``text``.
+
+    Raises
+    ------
+    ProtocolError
+        A field is invalid.
+    """
+    words = _words(header["text"])
+    first = _integer("after", header.get("after", 0), 0, INT64_MAX)
+    limit = _integer("limit", header.get("limit", LISTED_MAX), 1, LISTED_MAX)
+    handle = registry.catalogue.columns.handle[: registry.catalogue.counts().rows]
+    if not registry.by_handle.follow(handle):
+        return {"items": [], "next": first, "scanned": 0}
+    window, following = registry.by_handle.window(handle, first, ROWS_PER_STEP_MAX)
+    rows = registry.live_rows(scope, window)
+    items: list[dict[str, Any]] = []
+    scanned = size_bytes = 0
+    deadline_s, is_full = time.thread_time() + STEP_S, False
+    while scanned < len(rows) and not is_full and (not scanned or time.thread_time() < deadline_s):
+        some = rows[scanned : scanned + (ROWS_PER_READ if words else limit)].tolist()
+        for name, owner, expression in _read(registry, store, some):
+            scanned += 1
+            text = f"{name} {owner} {_searchable(expression)}".replace("\\", "").casefold()
+            if all(word in text for word in words):
+                items.append({"id": name, "owner": owner, "expr": orjson.Fragment(expression)})
+                size_bytes += len(expression) + len(name) + len(owner)
+                if is_full := len(items) == limit or size_bytes > LISTED_SIZE_BYTES_MAX:
+                    break
+    if scanned < len(rows):
+        following = int(handle[rows[scanned]])
+    return {"items": items, "next": following, "scanned": scanned}
+
+
+def _read(registry: Registry, store: ChangeLog, rows: list[int]) -> Iterator[tuple[str, str, bytes]]:
+    """Yield the id, owner and expression of each row."""
+    reader = CatalogueReader.of(registry.catalogue)
+    versions = [registry.row_versions.version_of(row) for row in rows]
+    expressions = store.expressions(versions)
+    numbers = registry.catalogue.columns.owner[rows].tolist()
+    owners = {number: unqualified(reader.owner_name(number)) for number in set(numbers)}
+    for row, number, version in zip(rows, numbers, versions, strict=True):
+        name = unqualified(reader.subscription_id(row))
+        yield name, owners[number], written_expression(expressions, version, name)
+
+
+def _searchable(expression: bytes) -> str:
+    if b"\\u" in expression:  # some clients escape all non-ASCII text
+        expression = msgspec.json.encode(msgspec.json.decode(expression))
+    return expression.decode()
+
+
+def _words(text: Any) -> list[str]:
+    """Split a query. Quotes and backslashes are ignored, since each form of expression has its own."""
+    if not isinstance(text, str) or len(text) > SEARCH_LENGTH_MAX:
+        raise ProtocolError(
+            "`text` must be a string within the length limit", seen=text, limit=SEARCH_LENGTH_MAX
+        )
+    return text.casefold().replace("\\", "").replace('"', " ").replace("'", " ").split()
+
+
+def _integer(name: str, value: Any, least: int, most: int) -> int:
+    if type(value) is not int or not least <= value <= most:
+        raise ProtocolError(f"`{name}` must be an integer in range", seen=value, limit=f"{least} to {most}")
+    return value
