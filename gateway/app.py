@@ -18,6 +18,7 @@ from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api import checks, events, notifications, operations, subscriptions
 from pubsub_cluster.gateway.api.listening import Feeds
 from pubsub_cluster.gateway.api.models import Problem
+from pubsub_cluster.gateway.console.routes import router as console_router
 from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
@@ -61,6 +62,7 @@ def create_app(data_dir: Path) -> FastAPI:
         app.add_exception_handler(kind, handle_framework_error)
     for module in (events, subscriptions, notifications, checks, operations):
         app.include_router(module.router)
+    app.include_router(console_router)
     app.add_api_route("/", _index, name="index", include_in_schema=False)
     app.mount(STATIC_PATH, StaticFiles(directory=STATIC_DIR), name="static")
     return app

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from pubsub_cluster.cli.cluster.status_summary import headline, health, summary
+from pubsub_cluster.cli.cluster.status_summary import headline, summary
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
 
 if TYPE_CHECKING:
@@ -43,6 +43,8 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
     elif "workers" not in found:  # a named tenant sees only its own figures
         emit_json(found) if as_json else click.echo(page(found))
     elif as_json:
+        from pubsub_cluster.client.health import health
+
         emit_json({**found, "health": health(found)._asdict()})
     elif show_all:
         click.echo("\n".join([*headline(found), "", page(found)]))

@@ -36,6 +36,9 @@ def demo() -> None:
 @click.option("--spark/--no-spark", default=True, show_default=True,
               help="Prepare the data with Spark, if available.")  # fmt: skip
 @click.option("--keep", is_flag=True, help="Keep the cluster's data directory, to start it again.")
+@click.option("--serve", is_flag=True, help="Replay the flights with the web console open, until Ctrl-C.")
+@click.option("--http", metavar="HOST:PORT",
+              help="The console's address; implies --serve [default: a free local port].")  # fmt: skip
 @json_option
 def flights(
     flight_count: int | None,
@@ -45,6 +48,8 @@ def flights(
     output_dir: Path,
     spark: bool,
     keep: bool,
+    serve: bool,
+    http: str | None,
     as_json: bool,
 ) -> None:
     """Match New York's 2013 flights against 200,000 alerts.
@@ -56,12 +61,19 @@ def flights(
     \b
     Example:
       pubsub-cluster demo flights
+      pubsub-cluster demo flights --serve
       pubsub-cluster demo flights --flights 20000 --alerts 50000 --json
     """
-    from pubsub_cluster.cli.demo.run import DemoOptions, run_demo
+    from pubsub_cluster.cli.demo.run import DemoOptions, run_demo, serve_demo
     from pubsub_cluster.cli.demo.screen import Screen
 
-    options = DemoOptions(flight_count, alert_count, shards, seed, output_dir, keep, spark)
+    address = http or ("127.0.0.1:0" if serve else None)
+    options = DemoOptions(flight_count, alert_count, shards, seed, output_dir, keep, spark, address)
+    if address is not None:
+        if as_json:
+            raise click.UsageError("--serve runs until it is interrupted, so it has no --json result")
+        serve_demo(options, Screen(click.echo))
+        return
     outcome = run_demo(options, Screen(note if as_json else click.echo))
     if as_json:
         emit_json(outcome.to_dict())

@@ -21,7 +21,7 @@ from numpy.typing import NDArray
 from pubsub_cluster.benchmarks.flights import stream
 from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
-from pubsub_cluster.cli.demo import prepared, verify
+from pubsub_cluster.cli.demo import prepared, serve, verify
 from pubsub_cluster.cli.demo.figure import FigureData, draw
 from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.output.progress import Progress
@@ -53,6 +53,8 @@ class DemoOptions:
         Leave the cluster's data directory, with all alerts, under `output_dir`.
     spark : bool
         Take events and alerts from the pipeline, where it can run.
+    http : str or None
+        Address of the web console.
     """
 
     flight_count: int | None
@@ -62,6 +64,7 @@ class DemoOptions:
     output_dir: Path
     keep: bool
     spark: bool = True
+    http: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,11 +97,7 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
     """
     begin_s = time.perf_counter()
     check_installed()
-    screen.title("Matching a year of New York flights against flight alerts")
-    made = _prepare(options, screen) if options.spark else None
-    flights = _read(screen) if made is None else made.flights
-    alerts = _draw(options, flights, screen) if made is None else made.alerts
-    published = _slice(flights, options.flight_count)
+    published, alerts = _inputs(options, screen)
     options.output_dir.mkdir(parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(_cluster(options, published, screen))
@@ -126,6 +125,23 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
     )
     screen.verdict(outcome.to_dict(), options.output_dir)
     return outcome
+
+
+def serve_demo(options: DemoOptions, screen: Screen) -> None:
+    """Load the alerts, then replay the flights with the console open until interrupted."""
+    data_folder()
+    flights, alerts = _inputs(options, screen)
+    with _cluster(options, flights, screen) as cluster, cluster.client(timeout_s=CLIENT_TIMEOUT_S) as client:
+        _load(client, client, alerts, screen)
+        serve.replay(cluster, client, flights, screen)
+
+
+def _inputs(options: DemoOptions, screen: Screen) -> tuple[Flights, list[Alert]]:
+    screen.title("Matching a year of New York flights against flight alerts")
+    made = _prepare(options, screen) if options.spark else None
+    flights = _read(screen) if made is None else made.flights
+    alerts = _draw(options, flights, screen) if made is None else made.alerts
+    return _slice(flights, options.flight_count), alerts
 
 
 def check_installed() -> None:
@@ -209,7 +225,9 @@ def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator
     if options.keep:
         data_dir = options.output_dir / f"cluster-{os.getpid()}"
     with contextlib.ExitStack() as stack:
-        made = Cluster(data_dir=data_dir, shards=options.shards, replicas=1, schema=flights.schema())
+        made = Cluster(
+            data_dir=data_dir, shards=options.shards, replicas=1, schema=flights.schema(), http=options.http
+        )
         cluster = stack.enter_context(made)
         screen.say("processes: " + screen.processes(cluster.pids()))
         screen.say("kill -9 a worker at any time: the result stays the same")

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.cli.cluster.status_summary import health, summary
+from pubsub_cluster.cli.cluster.status_summary import summary
+from pubsub_cluster.client.health import health
 
 
 def workers(*ready: bool) -> list[dict[str, Any]]:

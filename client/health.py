@@ -1,0 +1,41 @@
+"""The health verdict on a cluster's status."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+
+class Health(NamedTuple):
+    """A verdict (``healthy``, ``degraded`` or ``unhealthy``) and its reasons, the worst first."""
+
+    verdict: str
+    problems: list[str]
+
+
+def health(status: dict[str, Any]) -> Health:
+    """Assess the current state; restarts and refusals in the past do not count against it."""
+    workers, tuner = status["workers"], status["tuner"]
+    failures, warnings = [], []
+    if wrong := status["self_check"]["differences"]:
+        failures.append(
+            f"the self-check found {_counted(wrong, 'wrong answer')}: run `pubsub-cluster verify`"
+        )
+    if damage := status["durable"]["damage"]:
+        failures.append(f"storage maintenance failed: {damage['condition']}")
+    if unserved := set(range(status["shards"])) - {one["shard"] for one in workers if one["ready"]}:
+        failures.append(f"no worker is ready for {_counted(len(unserved), 'shard')}: publishers wait")
+    elif starting := sum(not one["ready"] for one in workers):
+        warnings.append(f"{_counted(starting, 'worker is', 'workers are')} not ready")
+    if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):
+        warnings.append("the tuner is restarting: index rebuilds are paused")
+    if tuner.get("last_build_failed"):
+        warnings.append("the last index build failed: see `pubsub-cluster tune show`")
+    if reason := status.get("multicast", {}).get("unavailable"):
+        warnings.append(f"multicast is unavailable: {reason}")
+    if not status["chunks_free"]:
+        warnings.append("no batch buffer is free: publishers get backpressure")
+    return Health("unhealthy" if failures else "degraded" if warnings else "healthy", failures + warnings)
+
+
+def _counted(count: int, singular: str, plural: str = "") -> str:
+    return f"{count:,} {singular if count == 1 else plural or singular + 's'}"

@@ -1,0 +1,42 @@
+"""Converts between stored expressions and the text in the console's editor."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.language.syntax.text_form import format_text
+
+SUMMARY_LENGTH_MAX = 300
+
+
+def parse(text: str, dialect: str) -> Any:
+    """Return the editor's text as an expression; raises `ExpressionError` for broken JSON."""
+    if dialect or not text.lstrip().startswith("{"):
+        return in_dialect(text, dialect or None)
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise ExpressionError(f"the expression is not valid JSON: {error}") from None
+
+
+def editable(expression: Any, limits: Limits) -> dict[str, str]:
+    """Return ``text`` and ``dialect``. The native JSON form becomes the text form."""
+    if dialect := dialect_of(expression):
+        written = expression["filter"]
+        text = written if isinstance(written, str) else json.dumps(written, indent=2, ensure_ascii=False)
+        return {"text": text, "dialect": dialect}
+    text = expression if isinstance(expression, str) else format_text(expression_from_any(expression, limits))
+    return {"text": text, "dialect": ""}
+
+
+def summary(expression: Any, limits: Limits) -> dict[str, str]:
+    """Like `editable`, but shortened for a table."""
+    found = editable(expression, limits)
+    if len(found["text"]) > SUMMARY_LENGTH_MAX:
+        found["text"] = f"{found['text'][:SUMMARY_LENGTH_MAX]}…"
+    return found

@@ -1,0 +1,51 @@
+"""Pages of subscriptions with their match counts. No request reads the whole catalogue."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.console.expression_text import summary
+from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.limits import Limits
+
+PAGE_ITEMS = 50
+SEARCH_S_MAX = 1.5
+PAUSE_S = 0.002  # between steps, so that publishers go first
+
+
+async def search(client: AsyncClient, query: str, after: int, limits: Limits) -> dict[str, Any]:
+    """Scan until a page is full or the time is up. A subscription whose id is the query comes first."""
+    items = await described(client, [query]) if query and not after else []
+    following: int | None = after
+    scanned, deadline_s = 0, time.monotonic() + SEARCH_S_MAX
+    while following is not None and len(items) < PAGE_ITEMS and time.monotonic() < deadline_s:
+        step = await client.search(query, after=following, limit=PAGE_ITEMS - len(items))
+        items += [item for item in step["items"] if item["id"] != query]
+        following, scanned = step["next"], scanned + step["scanned"]
+        await asyncio.sleep(PAUSE_S)
+    counters = await client.stats("subscription", [item["id"] for item in items])
+    rows = await asyncio.to_thread(_rows, items, counters, limits)
+    return {"items": rows, "next": following, "scanned": scanned}
+
+
+async def most_matched(client: AsyncClient, limits: Limits) -> dict[str, Any]:
+    """Return the subscriptions that matched most often, as a single page of `search`."""
+    counters = await client.stats("subscription", top=PAGE_ITEMS)
+    items = await described(client, [one["id"] for one in counters])
+    return {"items": await asyncio.to_thread(_rows, items, counters, limits), "next": None, "scanned": 0}
+
+
+async def described(client: AsyncClient, ids: list[str]) -> list[dict[str, Any]]:
+    """Return those of the subscriptions that exist and that the caller may see."""
+    found = await client.describe_many(ids, expressions=True)
+    return [one for one in found if not isinstance(one, PubSubError)]
+
+
+def _rows(
+    items: list[dict[str, Any]], counters: list[dict[str, Any]], limits: Limits
+) -> list[dict[str, Any]]:
+    by_id = {one["id"]: one for one in counters}
+    return [by_id[item["id"]] | summary(item["expr"], limits) for item in items if item["id"] in by_id]

@@ -1,0 +1,127 @@
+"""The requests that only the console makes. They are not part of the stable API.
+
+All use the caller's client, so the coordinator applies the caller's roles and tenant. Events and expressions
+travel as strings, because JavaScript would round their 64-bit integers.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import msgspec
+from fastapi import APIRouter, Query, Request
+from pydantic import Field
+
+from pubsub_cluster.client.health import health
+from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
+from pubsub_cluster.gateway.api.models import RequestBody
+from pubsub_cluster.gateway.console import expression_text, listing
+from pubsub_cluster.gateway.console.trial import Trial
+from pubsub_cluster.gateway.http.callers import CurrentCaller
+from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.limits import INT64_MAX
+
+Cursor = Annotated[int, Query(ge=0, le=INT64_MAX)]
+router = APIRouter(prefix="/console", include_in_schema=False)
+
+
+class Draft(RequestBody):
+    """The editor's fields."""
+
+    text: str
+    dialect: str = ""
+    id: str = ""
+    owner: str = ""
+
+    def expression(self) -> Any:
+        """Return the expression as the client takes it."""
+        return expression_text.parse(self.text, self.dialect)
+
+
+class TrialRequest(RequestBody):
+    """An event, and where to look for its nearest misses."""
+
+    event: str
+    query: str = ""
+    after: int = Field(0, ge=0, le=INT64_MAX)
+
+
+@router.get("/overview")
+async def console_overview(caller: CurrentCaller, since: Cursor = 0) -> dict[str, Any]:
+    """Return the status and the history. A named tenant sees no processes, and so gets no health."""
+    status = await caller.client.status()
+    verdict = health(status)._asdict() if "workers" in status else None
+    return {"status": status, "health": verdict, "history": await caller.client.history(since)}
+
+
+@router.get("/tail")
+async def console_tail(caller: CurrentCaller, after: Cursor = 0) -> dict[str, Any]:
+    """Return newly sampled events."""
+    return {"events": await caller.client.tail(after)}
+
+
+@router.get("/search")
+async def console_search(caller: CurrentCaller, query: str = "", after: Cursor = 0) -> dict[str, Any]:
+    """Return the next subscriptions that contain the query's words."""
+    return await listing.search(caller.client, query, after, await caller.limits())
+
+
+@router.get("/most-matched")
+async def console_most_matched(caller: CurrentCaller) -> dict[str, Any]:
+    """Return the subscriptions with the most matches."""
+    return await listing.most_matched(caller.client, await caller.limits())
+
+
+@router.get("/draft")
+async def console_open(caller: CurrentCaller, id: str) -> Draft:
+    """Return a subscription for editing."""
+    [found] = await caller.client.describe_many([id], expressions=True)
+    if isinstance(found, PubSubError):
+        raise found
+    return Draft(
+        id=id, owner=found["owner"], **expression_text.editable(found["expr"], await caller.limits())
+    )
+
+
+@router.post("/draft")
+async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
+    """Create a subscription; an existing id is an error."""
+    made = await caller.client.subscribe(
+        draft.expression(), id=draft.id or None, owner=draft.owner or None, retained=0
+    )
+    return {"id": made.id}
+
+
+@router.put("/draft")
+async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
+    """Replace an expression, and keep the validity window and metadata."""
+    return {"id": (await caller.client.update(draft.id, draft.expression())).id}
+
+
+@router.delete("/draft")
+async def console_delete(caller: CurrentCaller, id: str) -> dict[str, str]:
+    """Remove a subscription. A browser cannot put every id, such as ``..``, in a path."""
+    await caller.client.unsubscribe(id)
+    return {"id": id}
+
+
+@router.post("/preview")
+async def console_preview(request: Request, caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
+    """Test a draft on recent events."""
+    async with evaluation_turn(request):
+        found = await caller.client.preview(draft.expression(), examples=1, time_limit_s=TIME_LIMIT_S)
+    return found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
+
+
+@router.post("/matches")
+async def console_matches(request: Request, caller: CurrentCaller, body: TrialRequest) -> dict[str, Any]:
+    """Return an event's matches, with reasons."""
+    async with evaluation_turn(request):
+        return await (await Trial.of(caller.client, body.event)).matches()
+
+
+@router.post("/nearest")
+async def console_nearest(request: Request, caller: CurrentCaller, body: TrialRequest) -> dict[str, Any]:
+    """Return an event's nearest misses among the next subscriptions, with reasons."""
+    async with evaluation_turn(request):
+        return await (await Trial.of(caller.client, body.event)).nearest(body.query, body.after)

@@ -1,0 +1,78 @@
+// Requests to the gateway. Paths are relative, so the console also works under a proxy's prefix.
+
+import { errorNotice, fill } from "./dom.js";
+
+const READ_TIMEOUT_MS = 10_000;
+const WRITE_TIMEOUT_MS = 45_000;
+
+/** The tab's token, and callbacks for its rejection and for the state of the connection. */
+export const session = {
+  get token() {
+    return sessionStorage.getItem("token");
+  },
+  set token(value) {
+    sessionStorage.setItem("token", value);
+  },
+  onRejected() {},
+  onConnection() {},
+};
+
+export function get(path, params = {}, signal) {
+  return send("GET", `${path}?${new URLSearchParams(params)}`, undefined, signal);
+}
+
+/** Resolve to the response's JSON, or reject with an error that has the problem's members. */
+export async function send(method, path, body, signal) {
+  const timeout = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
+  let response, result;
+  try {
+    response = await fetch(path, {
+      method,
+      headers: { Authorization: `Bearer ${session.token ?? ""}`, "Content-Type": "application/json" },
+      body: JSON.stringify(body),
+      signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+    });
+    result = await response.json();
+  } catch {
+    response = null;
+    result = { code: "no_reply", condition: "the cluster did not respond", remedy: "Check that it is running." };
+  }
+  signal?.throwIfAborted();
+  session.onConnection(result.code !== "no_reply");
+  if (response?.ok) return result;
+  const error = Object.assign(new Error(result.condition), result);
+  if (error.status === 401 && path !== "v1/login") session.onRejected(error);
+  throw error;
+}
+
+/** Repeat `step` while the tab is visible. Errors appear in `problems`, except that of the disconnected banner. */
+export async function poll(signal, intervalMs, problems, step) {
+  for (let isFirst = true; !signal.aborted; isFirst = false) {
+    try {
+      if (isFirst || !document.hidden) await step();
+      problems?.replaceChildren();
+    } catch (error) {
+      if (problems && error.code !== "no_reply") fill(problems, errorNotice(error));
+    }
+    await pause(intervalMs);
+  }
+}
+
+export function pause(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+/** Wrap `task(signal, ...args)` so that each call cancels the previous one. Errors appear in `problems`. */
+export function latestOnly(viewSignal, problems, task) {
+  let previous;
+  return async (...args) => {
+    previous?.abort();
+    previous = new AbortController();
+    const signal = AbortSignal.any([viewSignal, previous.signal]);
+    try {
+      await task(signal, ...args);
+    } catch (error) {
+      if (!signal.aborted) fill(problems, errorNotice(error));
+    }
+  };
+}

@@ -1,0 +1,108 @@
+// Signs in and shows the view that the URL's fragment names.
+// A view is a function of { identity, params, signal } that returns elements; `signal` aborts when it is left.
+
+import { get, poll, send, session } from "./api.js";
+import { element, errorNotice, fill } from "./dom.js";
+import { overview } from "./views/overview.js";
+import { signIn } from "./views/sign-in.js";
+import { subscriptions } from "./views/subscriptions.js";
+import { tail } from "./views/tail.js";
+import { tryEvent } from "./views/try-event.js";
+import { tuner } from "./views/tuner.js";
+
+const HEARTBEAT_MS = 3000;
+
+// These only hide what would be refused; the coordinator enforces the rights.
+const isReader = ({ roles }) => roles.includes("subscriber") || roles.includes("operator");
+const isOperator = ({ roles, owner }) => roles.includes("operator") && owner === null;
+const isClusterOperator = (identity) => isOperator(identity) && identity.tenant === "default";
+const VIEWS = [
+  { path: "overview", title: "Overview", render: overview, allows: isOperator },
+  { path: "subscriptions", title: "Subscriptions", render: subscriptions, allows: isReader },
+  { path: "try", title: "Try an event", render: tryEvent, allows: isReader },
+  { path: "tail", title: "Live tail", render: tail, allows: isOperator },
+  { path: "tuner", title: "Tuner", render: tuner, allows: isClusterOperator },
+];
+
+const main = document.querySelector("main");
+const signOutButton = document.querySelector("#sign-out");
+let identity = null;
+let currentView = new AbortController();
+
+function leaveView() {
+  currentView.abort();
+  currentView = new AbortController();
+  return currentView.signal;
+}
+
+async function navigate() {
+  const signal = leaveView();
+  const code = new URLSearchParams(location.hash.slice(1)).get("login");
+  if (code) {
+    history.replaceState(null, "", location.pathname);
+    try {
+      session.token = (await send("POST", "v1/login", { code })).token;
+      identity = null;
+    } catch (error) {
+      if (!session.token) return signOut(error);
+    }
+  }
+  if (!session.token) return signOut();
+  if (identity) showView(signal);
+  poll(signal, HEARTBEAT_MS, null, async () => {
+    const isFirst = !identity;
+    identity = await get("v1/whoami", {}, signal);
+    if (isFirst) showView(signal);
+  });
+}
+
+function showView(signal) {
+  const [path, query] = location.hash.slice(1).split("?");
+  const allowed = VIEWS.filter((view) => view.allows(identity));
+  const view = allowed.find((one) => one.path === path) ?? allowed[0];
+  showHeader(allowed, view);
+  const refusal = { condition: "this account can only publish", remedy: "Sign in as a subscriber or an operator." };
+  fill(main, view ? view.render({ identity, params: new URLSearchParams(query), signal }) : errorNotice(refusal));
+  main.focus({ preventScroll: true });
+  scrollTo(0, 0);
+}
+
+function showHeader(views, current) {
+  const link = (view) => element("a", { href: `#${view.path}`, ariaCurrent: view === current ? "page" : null }, view.title);
+  fill(document.querySelector("nav"), views.map(link));
+  fill(document.querySelector("#account"), identity && `${identity.account} · ${identity.tenant}`);
+  signOutButton.hidden = !identity;
+  document.title = current ? `${current.title} · pubsub-cluster` : "pubsub-cluster";
+}
+
+function signOut(error) {
+  leaveView();
+  sessionStorage.clear();
+  identity = null;
+  session.onConnection(true);
+  showHeader([]);
+  fill(main, signIn(error, navigate));
+  main.querySelector("input").focus();
+}
+
+function setUpTheme() {
+  const select = document.querySelector("#theme");
+  const apply = () => {
+    localStorage.setItem("theme", select.value);
+    document.documentElement.style.colorScheme = select.value;
+    dispatchEvent(new Event("themechange"));
+  };
+  select.value = localStorage.getItem("theme") || select.value;
+  select.addEventListener("change", apply);
+  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", apply);
+  apply();
+}
+
+session.onRejected = signOut;
+session.onConnection = (isConnected) => {
+  document.querySelector("#disconnected").hidden = isConnected;
+};
+signOutButton.addEventListener("click", () => signOut());
+addEventListener("hashchange", navigate);
+setUpTheme();
+navigate();

@@ -1,0 +1,89 @@
+// Edits one subscription, and previews it on recent events while the user types.
+
+import { latestOnly, pause, send } from "../api.js";
+import { action, bar, button, element, field, fill, form, notice, select, slot } from "../dom.js";
+import { counted, indented, integer, nanoseconds, rounded } from "../format.js";
+
+const TYPING_PAUSE_MS = 300;
+const DIALECTS = { "": "Native", sql: "SQL or JMS selector", eventbridge: "EventBridge pattern", sns: "SNS filter policy" };
+const EXAMPLES = {
+  "": 'origin = "JFK" AND delay > 60',
+  sql: "origin LIKE 'J%' AND delay > 60",
+  eventbridge: '{"detail": {"origin": ["JFK"]}}',
+  sns: '{"delay": [{"numeric": [">", 60]}]}',
+};
+
+/** `stored` is null for a new subscription. `onClose` gets a message if something was changed. */
+export function editor({ stored, identity, signal, onClose }) {
+  const mayChange = identity.roles.includes("subscriber");
+  const input = (value, placeholder) => element("input", { value: value ?? "", readOnly: value != null, placeholder });
+  const id = input(stored?.id, "Generated if empty");
+  const owner = input(stored?.owner ?? identity.owner, "Who is notified");
+  const dialect = select({ onchange: () => refresh() }, DIALECTS);
+  const text = element("textarea", { value: stored?.text ?? "", rows: 5, required: true, spellcheck: false, oninput: () => refresh() });
+  const preview = element("div.stack", { ariaLive: "polite" });
+  const outcome = slot();
+  const draft = () => ({ id: stored?.id ?? id.value, owner: owner.value, dialect: dialect.value, text: text.value });
+
+  const refresh = latestOnly(signal, preview, async (latest) => {
+    text.placeholder = EXAMPLES[dialect.value];
+    fill(outcome);
+    if (!text.value.trim()) return fill(preview, element("p.muted", "Type an expression to test it on recent events."));
+    await pause(TYPING_PAUSE_MS);
+    fill(preview, report(await send("POST", "console/preview", draft(), latest)));
+  });
+  const save = action(outcome, async () => {
+    const saved = await send(stored ? "PUT" : "POST", "console/draft", draft());
+    onClose(`Saved ${saved.id}.`);
+  });
+  const remove = action(outcome, async () => {
+    if (!confirm(`Delete ${stored.id}? This cannot be undone.`)) return;
+    await send("DELETE", `console/draft?${new URLSearchParams({ id: stored.id })}`);
+    onClose(`Deleted ${stored.id}.`);
+  });
+  function close() {
+    if (text.value === initialText || confirm("Discard your changes?")) onClose();
+  }
+
+  const initialText = text.value;
+  const node = form(
+    "form.card",
+    save,
+    element("h2", stored ? "Edit subscription" : "New subscription"),
+    element("div.row", field("Id", id), field("Owner", owner)),
+    field("Dialect", dialect),
+    field("Expression", text),
+    element(
+      "div.row",
+      element("button.primary", { disabled: !mayChange }, "Save"),
+      button("Cancel", close),
+      element("small.grow", mayChange ? "Ctrl+Enter saves" : "Saving needs the subscriber role."),
+      stored && mayChange && button("Delete", remove, "button.bad"),
+    ),
+    outcome,
+    element("h3", "Preview"),
+    preview,
+  );
+  node.addEventListener("keydown", (event) => event.key === "Escape" && close());
+  dialect.value = stored?.dialect ?? "";
+  refresh();
+  return node;
+}
+
+function report(preview) {
+  const warnings = preview.warnings.map((warning) => notice("warning", warning.message));
+  const incomplete = !preview.complete && notice("warning", "The time limit left some events untested.");
+  if (!preview.event_count) {
+    return [warnings, incomplete || element("p.muted", "The expression is valid. There are no recent events to test it on.")];
+  }
+  const share = (count, tone) => bar(count / preview.event_count, rounded((100 * count) / preview.event_count, "%"), tone);
+  const total = `Matches ${integer(preview.match_count)} of ${counted(preview.event_count, "recent event")}`;
+  return [
+    warnings,
+    incomplete,
+    element("div", total, share(preview.match_count)),
+    preview.conditions.map((one) => element("div", element("code.clamp", one.text), share(one.match_count, "neutral"))),
+    element("small", `Expected cost: ${nanoseconds(preview.cost_ns)} per event`),
+    preview.examples.map((json) => element("details", element("summary", "A matching event"), element("pre", indented(json)))),
+  ];
+}

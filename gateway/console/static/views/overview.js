@@ -1,0 +1,108 @@
+// Health, throughput, latency and the load of each worker. A named tenant sees its traffic and quotas.
+
+import { poll } from "../api.js";
+import { badge, bar, card, element, emptyState, fill, heading, notice, select, slot, tile } from "../dom.js";
+import { NONE, bytes, capitalised, clock, duration, integer, milliseconds, poolSize, rounded } from "../format.js";
+import { latencyChart, throughputChart } from "../parts/chart.js";
+import { Table } from "../parts/table.js";
+import { Timeline, describeMark } from "../parts/timeline.js";
+
+const REFRESH_MS = 2000;
+const RECENT_S = 5;
+const CHANGES_SHOWN = 4;
+const TONES = { healthy: "good", degraded: "warning", unhealthy: "bad" };
+const sum = (values) => values.reduce((total, value) => total + value, 0);
+
+export function overview({ identity, signal }) {
+  const timeline = new Timeline();
+  const [throughput, latency] = [throughputChart(signal), latencyChart(signal)];
+  const [problems, warnings, verdict, tiles] = [slot(), slot(), element("div.row"), element("div.tiles")];
+  const details = identity.tenant === "default" ? clusterDetails(timeline) : tenantDetails();
+  const span = select({ ariaLabel: "Period", onchange: draw }, { 60: "Last minute", 300: "Last 5 minutes", 900: "Last 15 minutes" });
+  span.value = 300;
+
+  function draw() {
+    throughput.show(timeline, Number(span.value));
+    latency.show(timeline, Number(span.value));
+  }
+
+  poll(signal, REFRESH_MS, problems, async () => {
+    const { status, health } = await timeline.refresh(signal);
+    if (health) {
+      const facts = element("span.muted", `${poolSize(status)} · up ${duration(status.uptime_s)}`);
+      fill(verdict, badge(TONES[health.verdict], capitalised(health.verdict)), facts);
+      fill(warnings, health.problems.map((problem) => notice(TONES[health.verdict], capitalised(problem))));
+    }
+    fill(tiles, headlineFigures(status, timeline));
+    details.update(status);
+    draw();
+  });
+
+  return [
+    heading("Overview", verdict, span),
+    problems,
+    warnings,
+    tiles,
+    element("div.columns", card("Throughput", "Events per second", throughput.node), card("Latency", "Milliseconds to match a request", latency.node)),
+    details.node,
+  ];
+}
+
+function headlineFigures({ counters, subscriptions, generation, memory, segments }, timeline) {
+  const rate = (name) => {
+    const values = timeline.recent(name, RECENT_S);
+    const mean = sum(values) / (values.length || 1);
+    return mean < 100 ? rounded(mean) : integer(mean);
+  };
+  const latest = (name) => milliseconds(timeline.recent(name, RECENT_S).at(-1));
+  const size = (...parts) => bytes(sum(parts.flatMap(Object.values)));
+  return [
+    tile("Events per second", rate("events"), counters && `${integer(counters.events_matched)} in total, ${integer(counters.events_refused)} refused`),
+    tile("Matches per second", rate("matches"), counters && `${integer(counters.matches)} in total`),
+    tile("Median latency", latest("p50_ms"), `99th percentile ${latest("p99_ms")}`),
+    tile("Subscriptions", integer(subscriptions), counters && `Index generation ${generation}`),
+    memory && tile("Memory", size(memory, segments), `${size(segments)} shared`),
+  ];
+}
+
+function clusterDetails(timeline) {
+  const workers = new Table([
+    ["Worker", (one) => one.worker],
+    ["Shard", (one) => one.shard],
+    ["State", (one) => (one.ready ? badge("good", "Ready") : badge("warning", "Starting"))],
+    ["Load", (one) => bar(one.load, one.load == null ? NONE : `${integer(100 * one.load)}%`), "wide"],
+    ["Events/s", (one) => integer(one.rate), "number"],
+    ["Restarts", (one) => integer(one.restarts), "number"],
+  ]);
+  const changes = new Table([
+    ["Time", (mark) => clock(mark.at_s)],
+    ["Change", (mark) => describeMark(mark).text],
+  ]);
+  let previous;
+
+  function update(status) {
+    const withRates = (worker) => {
+      const before = previous?.workers.find((one) => one.pid && one.pid === worker.pid);
+      if (!before) return worker;
+      const perSecond = (name) => Math.max(0, worker[name] - before[name]) / (status.uptime_s - previous.uptime_s);
+      return { ...worker, load: Math.min(1, perSecond("busy_us") / 1e6), rate: perSecond("events") };
+    };
+    workers.show(status.workers.map(withRates));
+    changes.show(timeline.marks.slice(-CHANGES_SHOWN).reverse(), emptyState("No recent changes", "Index swaps, resizes and restarts appear here."));
+    previous = status;
+  }
+
+  const node = element("div.columns", card("Workers", "Load is the share of time spent on batches", workers.node), card("Recent changes", "", changes.node));
+  node.lastChild.classList.add("narrow");
+  return { node, update };
+}
+
+function tenantDetails() {
+  const table = new Table([
+    ["Resource", (one) => capitalised(one.name.replaceAll("_", " "))],
+    ["Used", (one) => integer(one.used), "number"],
+    ["Quota", (one) => (one.quota == null ? "Unlimited" : integer(one.quota)), "number"],
+  ]);
+  const update = ({ quotas, usage }) => table.show(Object.entries(quotas).map(([name, quota]) => ({ name, quota, used: usage[name] })));
+  return { node: card("Quotas", "", table.node), update };
+}

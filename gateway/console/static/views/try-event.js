@@ -1,0 +1,104 @@
+// Shows what an event would match, what it would nearly match, and why.
+
+import { latestOnly, send } from "../api.js";
+import { badge, button, card, element, emptyState, field, fill, form, heading, notice, slot } from "../dom.js";
+import { counted, indented } from "../format.js";
+import { subscriptionLink } from "./subscriptions.js";
+
+const MATCHES_SHOWN = 50;
+const MISSES_SHOWN = 10;
+const EXPANDED = 2;
+const IMPOSSIBLE = 2 ** 40; // the number of misses when no event can match
+
+/** Go to this view with an event. It stays out of the URL, and so out of the browser's history. */
+export function openTrial(json) {
+  sessionStorage.setItem("event", indented(json));
+  location.hash = "try";
+}
+
+export function tryEvent({ identity, signal }) {
+  const event = element("textarea", { rows: 18, required: true, spellcheck: false, placeholder: '{"origin": "JFK", "delay": 75}', value: sessionStorage.getItem("event") ?? "" });
+  const query = element("input", { placeholder: "Words in the id, owner or expression" });
+  const prompt = element("div.card", emptyState("No event tried yet", "Paste a JSON object, or pick an event in the live tail."));
+  const results = element("div.stack", prompt);
+  // The index answers only publishers, and for the whole tenant. Others get the matches that the scan finds.
+  const usesIndex = identity.roles.includes("publisher") && identity.owner === null;
+
+  const run = latestOnly(signal, results, async (latest) => {
+    const request = { event: event.value, query: query.value };
+    const [matches, misses, problems] = [slot(), slot(), slot()];
+    const progress = element("small.grow", { role: "status" });
+    const further = button("Look further", () => scan());
+    let found = { misses: [], matches: [], match_count: 0, scanned: 0, next: 0 };
+
+    const scan = latestOnly(latest, problems, async (scanning) => {
+      fill(problems);
+      fill(progress, "Looking…");
+      found = merged(found, await send("POST", "console/nearest", { ...request, after: found.next }, scanning).finally(() => fill(progress)));
+      fill(misses, found.misses.length ? found.misses.map(missReason) : emptyState("No misses", "None among the subscriptions checked."));
+      fill(progress, `Checked ${found.next === null ? "all" : "the first"} ${counted(found.scanned, "subscription")}`);
+      further.hidden = found.next === null;
+      if (!usesIndex) fill(matches, matchCard(found.match_count, found.matches, found.next !== null || request.query !== ""));
+    });
+
+    further.hidden = true;
+    fill(results, element("div.card", emptyState("", "Matching…")));
+    if (usesIndex) {
+      const { count, items } = await send("POST", "console/matches", request, latest);
+      fill(matches, matchCard(count, items, false));
+    }
+    fill(results, matches, card("Nearest misses", "Fewest failed conditions first", element("div.row", progress, further), problems, misses));
+    await scan();
+  });
+
+  event.addEventListener("change", () => sessionStorage.setItem("event", event.value));
+  if (event.value) run();
+  const submit = element("div.row", element("button.primary", "Try"), element("small", "Nothing is published and nobody is notified."));
+  const inputs = form("form.card.narrow.sticky", run, field("Event", event), field("Limit misses to (optional)", query), submit);
+  return [heading("Try an event"), element("div.columns.start", inputs, results)];
+}
+
+function merged(found, step) {
+  const byDistance = (one, other) => one.misses - other.misses || other.conditions - one.conditions;
+  return {
+    misses: [...found.misses, ...step.misses].sort(byDistance).slice(0, MISSES_SHOWN),
+    matches: [...found.matches, ...step.matches].slice(0, MATCHES_SHOWN),
+    match_count: found.match_count + step.match_count,
+    scanned: found.scanned + step.scanned,
+    next: step.next,
+  };
+}
+
+function matchCard(count, items, isPartial) {
+  const reasons = items.map((item, index) => reason(item, index, badge("good", "Match")));
+  return card(
+    "Matches",
+    [counted(count, "subscription"), items.length < count && `, ${items.length} shown`],
+    isPartial && notice("warning", "Only among the subscriptions checked below."),
+    count ? element("div.short", element("div.scroll.stack", reasons)) : emptyState("No matches", "The nearest misses show what would have to change."),
+  );
+}
+
+function missReason(item, index) {
+  let verdict = counted(item.misses, "condition fails", "conditions fail");
+  if (item.misses === 0) verdict = "Outside its validity window";
+  if (item.misses >= IMPOSSIBLE) verdict = "Never matches";
+  return reason(item, index, badge("warning", verdict));
+}
+
+function reason(item, index, verdict) {
+  return element(
+    "details.reason",
+    { open: index < EXPANDED },
+    element("summary", element("strong", item.id), element("span.muted", item.owner), verdict),
+    element("div.lines", item.lines.map(treeLine)),
+    element("small", subscriptionLink(item.id, "Open in the editor")),
+  );
+}
+
+/** A line of `pubsub-cluster explain`, where + marks what holds and - what does not. */
+function treeLine(line) {
+  const [, indent, sign, text] = line.match(/^( *)([+-]) (.*)$/s) ?? [];
+  if (!sign) return element("pre.muted", line);
+  return element(sign === "+" ? "pre.good" : "pre.bad", indent, element("span", sign === "+" ? "✓ " : "✗ "), text);
+}

@@ -1,0 +1,136 @@
+"""Tries an event without publishing it.
+
+Matches come from the cluster's index and are complete. An index cannot find misses, so those come from a
+time-limited scan with the naive matcher, which the user can continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+from typing import Any
+
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.client.changes import expression_json
+from pubsub_cluster.gateway.console.listing import described
+from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.expression import And, Expression
+from pubsub_cluster.language.limits import Limits, check_limit
+from pubsub_cluster.language.reference.explain import explain, miss_count, tree_lines
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.protocol.batch.decode import flat_events
+from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
+
+MATCHES_SHOWN = 50
+MISSES_SHOWN = 10
+LINES_MAX = 60
+SCAN_S_MAX = 1.5
+ITEMS_PER_STEP = 500
+SHORT_LIST = 16
+"""If no attribute has more values than this, the cost of evaluation needs no check."""
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One event, and the caller's view of the cluster."""
+
+    client: AsyncClient
+    payload: Payload
+    values: FlatEvent
+    schema: Schema
+    limits: Limits
+
+    @classmethod
+    async def of(cls, client: AsyncClient, event_json: str) -> Trial:
+        """Read an event as the cluster would; raises `EventError`."""
+        schema, limits, _ = await client.sample()
+        payload = payload_from_documents("json", [event_json.encode(errors="replace")])
+        [values] = await asyncio.to_thread(lambda: list(flat_events(payload, schema, limits)))
+        if isinstance(values, EventError):
+            raise values
+        return cls(client, payload, values, schema, limits)
+
+    async def matches(self) -> dict[str, Any]:
+        """Return the number of matches, and the first ones with reasons."""
+        matches = await self.client.dry_run(self.payload)
+        if matches.refused:
+            raise matches.refused[0]
+        ids = matches.ids_of(0)
+        items = await described(self.client, ids[:MATCHES_SHOWN])
+        return {"count": len(ids), "items": await asyncio.to_thread(self._explained, items)}
+
+    async def nearest(self, query: str, after: int) -> dict[str, Any]:
+        """Scan the next subscriptions that contain the query's words.
+
+        The matches among them are returned too, for callers who may not publish.
+        """
+        misses: list[dict[str, Any]] = []
+        matches: list[dict[str, Any]] = []
+        following: int | None = after
+        scanned, match_count, deadline_s = 0, 0, time.monotonic() + SCAN_S_MAX
+        while following is not None and time.monotonic() < deadline_s:
+            step = await self.client.search(query, after=following, limit=ITEMS_PER_STEP)
+            following, scanned = step["next"], scanned + step["scanned"]
+            ranked = await asyncio.to_thread(self._ranked, step["items"])
+            valid = await self._valid_now([item["id"] for item in ranked if not item["misses"]])
+            match_count += len(valid)
+            matches = [*matches, *(item for item in ranked if item["id"] in valid)][:MATCHES_SHOWN]
+            misses += [item for item in ranked if item["id"] not in valid]
+            misses = sorted(misses, key=lambda item: (item["misses"], -item["conditions"]))[:MISSES_SHOWN]
+        return {
+            "misses": await asyncio.to_thread(self._explained, misses),
+            "matches": await asyncio.to_thread(self._explained, matches),
+            "match_count": match_count,
+            "next": following,
+            "scanned": scanned,
+        }
+
+    async def _valid_now(self, ids: list[str]) -> set[str]:
+        now_us = time.time_ns() // 1_000
+        return {
+            one["id"]
+            for one in await self.client.describe_many(ids)
+            if isinstance(one, dict)
+            and (one["valid_from"] is None or one["valid_from"] <= now_us)
+            and (one["valid_until"] is None or now_us < one["valid_until"])
+        }
+
+    def _ranked(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Add ``misses`` and ``conditions``: missing one condition of five is nearer than one of one."""
+        return [
+            item
+            | {
+                "misses": miss_count(tree, self.values, self.schema),
+                "conditions": len(tree.children) if isinstance(tree, And) else 1,
+            }
+            for item, tree in zip(items, self._trees(items), strict=True)
+        ]
+
+    def _explained(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        results = []
+        for item, tree in zip(items, self._trees(items), strict=True):
+            lines = tree_lines(explain(tree, self.values, self.schema))
+            if len(lines) > LINES_MAX:
+                lines[LINES_MAX:] = ["... `pubsub-cluster explain` shows the rest"]
+            results.append(
+                {name: item.get(name) for name in ("id", "owner", "misses", "conditions")} | {"lines": lines}
+            )
+        return results
+
+    def _trees(self, items: list[dict[str, Any]]) -> list[Expression]:
+        """Parse expressions; raise `LimitError` if evaluating them would hold up other callers."""
+        longest = max(map(len, self.values.values()), default=0)
+        if longest <= SHORT_LIST:
+            return [expression_from_any(item["expr"], self.limits) for item in items]
+        from pubsub_cluster.preview.run import STEPS_PER_S, Candidate  # slow: loads the tuner's cost model
+
+        candidates = [Candidate(expression_json(item["expr"]), self.schema, self.limits) for item in items]
+        steps = sum(candidate.steps(self.values, longest) for candidate in candidates)
+        remedy = "Shorten the event's lists, or use `pubsub-cluster explain`."
+        check_limit(
+            "explain_steps_max", steps, int(STEPS_PER_S * SCAN_S_MAX), "comparisons to explain", remedy
+        )
+        return [candidate.tree for candidate in candidates]
