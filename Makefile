@@ -5,6 +5,7 @@
 #   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
 #   make faults MINUTES=2     kill processes of a cluster under load in three tenants, check every answer; or KILLS=500
 #   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
+#   make test-console         only the web console, in Chromium; SCREENSHOTS=folder keeps pictures
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
@@ -57,9 +58,17 @@ test-long: $(VENV)/.installed-dev
 
 test-all: test test-long
 
-test-integration: $(VENV)/.installed-dev
+test-integration: $(VENV)/.installed-dev chromium
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
+
+.PHONY: test-console chromium
+test-console:
+	$(MAKE) test-integration PYTEST_FLAGS="-k console $(PYTEST_FLAGS)"
+
+chromium:
+	@command -v "$${CHROMIUM:-chromium}" >/dev/null || { apt-get update && apt-get install -y chromium; } \
+		|| { echo "Install Chromium (sudo apt-get install chromium), or set CHROMIUM to its path."; exit 1; }
 
 # A new environment each time: pip would keep any installed version that is still in range.
 test-latest:

@@ -46,6 +46,10 @@ class Screen:
         """Write a line within the step."""
         self._write(f"   {'':<{NAME_WIDTH}}{shorten(text, min(LINE_WIDTH_MAX, terminal_width() - INDENT))}")
 
+    def verbatim(self, text: str) -> None:
+        """Write a line to be copied, such as a link, without shortening it."""
+        self._write(" " * INDENT + text)
+
     def took(self) -> None:
         """End the step with the time that it took."""
         self._write(f"   {'':<{NAME_WIDTH}}{time.perf_counter() - self._begin_s:.1f} s\n")
@@ -77,3 +81,4 @@ class Screen:
             f"{work} -> {outcome['matches']:,} matches at {speed}; {outcome['seconds']:.0f} s in total."
         )
         self._write(f"The chart is in {output_dir / 'flights.png'}. Use --help to see the demo's options.")
+        self._write("To watch it live in the web console, add --serve (make demo DEMO_FLAGS=--serve).")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client
     from pubsub_cluster.cluster import Cluster
 
-EVENTS_PER_BATCH = 500
+EVENTS_PER_BATCH = 2_000
 BUSY_SHARE = 0.25
 """Of the time, a batch is in flight. The rate thus follows the cluster's speed without occupying the host."""
 
@@ -27,8 +27,8 @@ def replay(cluster: Cluster, client: Client, flights: Flights, screen: Screen) -
     """Open the console and publish the flights in a loop, until interrupted."""
     link = new_login_link(cluster.data_dir, cluster.started["http"]["url"])
     screen.step("Console", "replaying the flights until you press Ctrl-C.")
-    screen.say(f"open {link}")
-    screen.say(f"the link works once; for another: pubsub-cluster login --data {cluster.data_dir}")
+    screen.verbatim(f"open {link}")
+    screen.verbatim(f"the link works once; for another: pubsub-cluster login --data {cluster.data_dir}")
     # Without a display, `webbrowser` would start a text browser in this terminal.
     if sys.stdout.isatty() and (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
         threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()

@@ -31,7 +31,7 @@ class InspectionCalls:
     async def tail(self, after: int = 0) -> list[dict[str, Any]]:
         """Return a sample of the latest events, matched and unmatched, whose ``at`` is above `after`.
 
-        Sampling starts with the first call and stops ten seconds after the last.
+        Sampling starts with the first call and stops five seconds after the last.
         """
         return list((await self._inspect(Op.TAIL, after=after))["events"])
 

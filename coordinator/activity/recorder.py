@@ -22,7 +22,7 @@ from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.language.tenants import DEFAULT_TENANT
 
 MARKS_MAX = 1_000
-TAIL_IDLE_S = 10.0
+TAIL_IDLE_S = 5.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 _Watched = TypeVar("_Watched", History, Tail)
 

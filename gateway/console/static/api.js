@@ -35,7 +35,11 @@ export async function send(method, path, body, signal) {
     result = await response.json();
   } catch {
     response = null;
-    result = { code: "no_reply", condition: "the cluster did not respond", remedy: "Check that it is running." };
+    result = {
+      code: "no_reply",
+      condition: "the cluster did not respond",
+      remedy: "Check that it is running.",
+    };
   }
   signal?.throwIfAborted();
   session.onConnection(result.code !== "no_reply");

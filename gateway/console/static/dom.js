@@ -22,11 +22,13 @@ export const slot = () => element("div.stack.slot");
 
 export const badge = (tone, text) => element(`span.badge.${tone}`, text);
 
-export const notice = (tone, ...children) => element(`div.notice.${tone}`, { role: tone === "bad" ? "alert" : "status" }, children);
+export const notice = (tone, ...children) =>
+  element(`div.notice.${tone}`, { role: tone === "bad" ? "alert" : "status" }, children);
 
 export const emptyState = (title, hint) => element("div.empty", element("strong", title), hint);
 
-export const button = (text, onclick, selector = "button") => element(selector, { type: "button", onclick }, text);
+export const button = (text, onclick, selector = "button") =>
+  element(selector, { type: "button", onclick }, text);
 
 export function field(label, control) {
   control.ariaLabel = label;
@@ -34,7 +36,11 @@ export function field(label, control) {
 }
 
 export function select(properties, labelsByValue) {
-  return element("select", properties, Object.entries(labelsByValue).map(([value, label]) => new Option(label, value)));
+  return element(
+    "select",
+    properties,
+    Object.entries(labelsByValue).map(([value, label]) => new Option(label, value)),
+  );
 }
 
 export function heading(title, ...controls) {
@@ -42,11 +48,21 @@ export function heading(title, ...controls) {
 }
 
 export function card(title, note, ...children) {
-  return element("section.card", { ariaLabel: title }, element("div.row", element("h2.grow", title), element("small", note)), children);
+  return element(
+    "section.card",
+    { ariaLabel: title },
+    element("div.row", element("h2.grow", title), element("small", note)),
+    children,
+  );
 }
 
 export function tile(label, value, note) {
-  return element("div.card.tile", element("span.muted", label), element("strong", value), element("small", note));
+  return element(
+    "div.card.tile",
+    element("span.muted", label),
+    element("strong", value),
+    element("small", note),
+  );
 }
 
 export function bar(share, text, tone = "accent") {
@@ -55,9 +71,21 @@ export function bar(share, text, tone = "accent") {
   return element(`div.bar.${tone}`, element("div.track", filled), text);
 }
 
+/** A message from the cluster, with its `quoted` parts as code. */
+export const prose = (text = "") =>
+  text.split(/`([^`]+)`/).map((part, i) => (i % 2 ? element("code", part) : part));
+
 export function errorNotice(error) {
-  const detail = (label, value) => value != null && element("pre", `${label}: ${typeof value === "string" ? value : JSON.stringify(value)}`);
-  return notice("bad", element("strong", capitalised(error.condition ?? error.message)), detail("Found", error.seen), detail("Allowed", error.limit), element("p", error.remedy));
+  const detail = (label, value) =>
+    value != null && element("pre", `${label}: ${typeof value === "string" ? value : JSON.stringify(value)}`);
+  return notice(
+    "bad",
+    element("strong", prose(capitalised(error.condition ?? error.message))),
+    error.picture && element("pre.picture", error.picture),
+    detail("Found", error.seen),
+    detail("Allowed", error.limit),
+    element("p", prose(error.remedy)),
+  );
 }
 
 /** A form that calls `onsubmit` instead of navigating. Ctrl+Enter submits it from a text area. */

@@ -11,8 +11,10 @@ export const milliseconds = (value) => rounded(value, " ms");
 export const nanoseconds = (value) => rounded(value, " ns");
 export const counted = (count, one, many = `${one}s`) => `${integer(count)} ${count === 1 ? one : many}`;
 export const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
-export const clock = (seconds) => (seconds == null ? NONE : new Date(1000 * seconds).toLocaleTimeString("en-GB"));
-export const poolSize = ({ shards, replicas }) => `${counted(shards, "shard")} × ${counted(replicas, "replica")}`;
+export const clock = (seconds) =>
+  seconds == null ? NONE : new Date(1000 * seconds).toLocaleTimeString("en-GB");
+export const poolSize = ({ shards, replicas }) =>
+  `${counted(shards, "shard")} × ${counted(replicas, "replica")}`;
 
 export function bytes(count) {
   const power = Math.min(3, Math.floor(Math.log2(count || 1) / 10));

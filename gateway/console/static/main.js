@@ -61,14 +61,21 @@ function showView(signal) {
   const allowed = VIEWS.filter((view) => view.allows(identity));
   const view = allowed.find((one) => one.path === path) ?? allowed[0];
   showHeader(allowed, view);
-  const refusal = { condition: "this account can only publish", remedy: "Sign in as a subscriber or an operator." };
-  fill(main, view ? view.render({ identity, params: new URLSearchParams(query), signal }) : errorNotice(refusal));
+  const refusal = {
+    condition: "this account can only publish",
+    remedy: "Sign in as a subscriber or an operator.",
+  };
+  fill(
+    main,
+    view ? view.render({ identity, params: new URLSearchParams(query), signal }) : errorNotice(refusal),
+  );
   main.focus({ preventScroll: true });
   scrollTo(0, 0);
 }
 
 function showHeader(views, current) {
-  const link = (view) => element("a", { href: `#${view.path}`, ariaCurrent: view === current ? "page" : null }, view.title);
+  const link = (view) =>
+    element("a", { href: `#${view.path}`, ariaCurrent: view === current ? "page" : null }, view.title);
   fill(document.querySelector("nav"), views.map(link));
   fill(document.querySelector("#account"), identity && `${identity.account} · ${identity.tenant}`);
   signOutButton.hidden = !identity;

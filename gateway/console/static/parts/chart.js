@@ -9,7 +9,8 @@ const HEIGHT = 222;
 const SPAN_S_MIN = 30;
 const FONT_FAMILY = "Inter, Arial, sans-serif";
 
-export const throughputChart = (signal) => new Chart(signal, integer, [{ name: "events", label: "Events/s", colour: "accent", isFilled: true }]);
+export const throughputChart = (signal) =>
+  new Chart(signal, integer, [{ name: "events", label: "Events/s", colour: "accent", isFilled: true }]);
 
 export const latencyChart = (signal) =>
   new Chart(signal, milliseconds, [
@@ -30,7 +31,9 @@ class Chart {
     this.#plot = new uPlot(this.#options(format), [[], ...lines.map(() => [])], this.node);
     this.#empty.hidden = true;
     this.node.append(this.#empty);
-    const observer = new ResizeObserver(() => this.#plot.setSize({ width: this.node.clientWidth, height: HEIGHT }));
+    const observer = new ResizeObserver(() =>
+      this.#plot.setSize({ width: this.node.clientWidth, height: HEIGHT }),
+    );
     observer.observe(this.node);
     const repaint = () => {
       this.#colours = themeColours();
@@ -49,9 +52,12 @@ class Chart {
     const column = (name) => points.map((point) => point[name] ?? null);
     this.#marks = timeline.marks.filter((mark) => mark.at_s >= timeline.until - spanS);
     this.#plot.setData([column("second"), ...this.#lines.map((line) => column(line.name))]);
-    this.#empty.hidden = points.some((point) => point.events) || this.#marks.some((mark) => mark.kind !== "swap");
+    this.#empty.hidden =
+      points.some((point) => point.events) || this.#marks.some((mark) => mark.kind !== "swap");
     const latest = this.#lines.map((line) => `${line.label}: ${compact(points.at(-1)?.[line.name])}`);
-    this.node.ariaLabel = [...latest, ...this.#marks.slice(-10).map((mark) => describeMark(mark).text)].join(". ");
+    this.node.ariaLabel = [...latest, ...this.#marks.slice(-10).map((mark) => describeMark(mark).text)].join(
+      ". ",
+    );
   }
 
   #options(format) {
@@ -62,7 +68,8 @@ class Chart {
       ticks: { show: false },
     };
     // The legend shows the value under the pointer, or else the latest.
-    const legend = (show) => (plot, value, series, index) => show(index == null ? plot.data[series]?.at(-1) : value);
+    const legend = (show) => (plot, value, series, index) =>
+      show(index == null ? plot.data[series]?.at(-1) : value);
     const series = this.#lines.map(({ label, colour, isFilled }) => ({
       label,
       width: 1.75,
@@ -95,14 +102,19 @@ class Chart {
     const scale = uPlot.pxRatio;
     const freeUntil = [Infinity, Infinity]; // in each row of labels; swaps have the lower one
     ctx.save();
-    Object.assign(ctx, { font: `${11 * scale}px ${FONT_FAMILY}`, textAlign: "right", textBaseline: "top", lineWidth: scale });
+    Object.assign(ctx, {
+      font: `${11 * scale}px ${FONT_FAMILY}`,
+      textAlign: "right",
+      textBaseline: "top",
+      lineWidth: scale,
+    });
     for (const mark of this.#marks.toReversed()) {
       const { label, colour } = describeMark(mark);
       const row = mark.kind === "swap" ? 1 : 0;
       const [x, y] = [plot.valToPos(mark.at_s, "x", true), (2 + 13 * row) * scale];
       ctx.strokeStyle = ctx.fillStyle = this.#colours[colour];
       ctx.setLineDash(row ? [3 * scale, 4 * scale] : []);
-      ctx.stroke(new Path2D(`M ${x} ${y} V ${bbox.top + bbox.height}`));
+      ctx.stroke(new Path2D(`M ${x} ${x < freeUntil[row] ? y : bbox.top} V ${bbox.top + bbox.height}`));
       if (x < freeUntil[row]) {
         ctx.fillText(label, x - 4 * scale, y);
         freeUntil[row] = x - ctx.measureText(label).width - 8 * scale;
@@ -120,7 +132,9 @@ function timeRange(seconds) {
 /** The indexes of values without neighbours, which a line would not show. */
 function isolatedPoints(plot, series) {
   const values = plot.data[series];
-  return [...values.keys()].filter((i) => values[i] != null && values[i - 1] == null && values[i + 1] == null);
+  return [...values.keys()].filter(
+    (i) => values[i] != null && values[i - 1] == null && values[i + 1] == null,
+  );
 }
 
 /** Resolve the style sheet's colours, since a canvas cannot use CSS variables. */

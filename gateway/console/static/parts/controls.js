@@ -23,7 +23,13 @@ export function resizeControl() {
   const count = () => element("input", { type: "number", min: 1, required: true });
   const [shards, replicas, state, outcome] = [count(), count(), element("span", { role: "status" }), slot()];
   const resize = action(outcome, async () => {
-    update(await send("POST", "v1/resize", { shards: shards.valueAsNumber, replicas: replicas.valueAsNumber, wait: false }));
+    update(
+      await send("POST", "v1/resize", {
+        shards: shards.valueAsNumber,
+        replicas: replicas.valueAsNumber,
+        wait: false,
+      }),
+    );
   });
 
   function update(status) {
@@ -35,8 +41,17 @@ export function resizeControl() {
     follow(replicas, goal.replicas);
   }
 
-  const fields = form("form.row.bottom", resize, field("Shards", shards), field("Replicas", replicas), element("button.primary", "Resize"));
-  const hint = element("small", "Shards split the subscriptions and replicas split the events. Matching continues during a resize.");
+  const fields = form(
+    "form.row.bottom",
+    resize,
+    field("Shards", shards),
+    field("Replicas", replicas),
+    element("button.primary", "Resize"),
+  );
+  const hint = element(
+    "small",
+    "Shards split the subscriptions and replicas split the events. Matching continues during a resize.",
+  );
   return { node: card("Workers", state, fields, hint, outcome), update };
 }
 
@@ -52,7 +67,13 @@ export function thresholdControl() {
       return `Set ${name} to ${value ?? "its default"}.`;
     });
     const label = element("label.grow", { htmlFor: name }, element("code", name), element("small", meaning));
-    return form("form.row.setting", apply, label, input, element("button", { ariaLabel: `Set ${name}` }, "Set"));
+    return form(
+      "form.row.setting",
+      apply,
+      label,
+      input,
+      element("button", { ariaLabel: `Set ${name}` }, "Set"),
+    );
   });
 
   function update(settings) {

@@ -1,11 +1,16 @@
 // Edits one subscription, and previews it on recent events while the user types.
 
 import { latestOnly, pause, send } from "../api.js";
-import { action, bar, button, element, field, fill, form, notice, select, slot } from "../dom.js";
+import { action, bar, button, element, field, fill, form, notice, prose, select, slot } from "../dom.js";
 import { counted, indented, integer, nanoseconds, rounded } from "../format.js";
 
 const TYPING_PAUSE_MS = 300;
-const DIALECTS = { "": "Native", sql: "SQL or JMS selector", eventbridge: "EventBridge pattern", sns: "SNS filter policy" };
+const DIALECTS = {
+  "": "Native",
+  sql: "SQL or JMS selector",
+  eventbridge: "EventBridge pattern",
+  sns: "SNS filter policy",
+};
 const EXAMPLES = {
   "": 'origin = "JFK" AND delay > 60',
   sql: "origin LIKE 'J%' AND delay > 60",
@@ -16,19 +21,32 @@ const EXAMPLES = {
 /** `stored` is null for a new subscription. `onClose` gets a message if something was changed. */
 export function editor({ stored, identity, signal, onClose }) {
   const mayChange = identity.roles.includes("subscriber");
-  const input = (value, placeholder) => element("input", { value: value ?? "", readOnly: value != null, placeholder });
+  const input = (value, placeholder) =>
+    element("input", { value: value ?? "", readOnly: value != null, placeholder });
   const id = input(stored?.id, "Generated if empty");
   const owner = input(stored?.owner ?? identity.owner, "Who is notified");
   const dialect = select({ onchange: () => refresh() }, DIALECTS);
-  const text = element("textarea", { value: stored?.text ?? "", rows: 5, required: true, spellcheck: false, oninput: () => refresh() });
+  const text = element("textarea", {
+    value: stored?.text ?? "",
+    rows: 5,
+    required: true,
+    spellcheck: false,
+    oninput: () => refresh(),
+  });
   const preview = element("div.stack", { ariaLive: "polite" });
   const outcome = slot();
-  const draft = () => ({ id: stored?.id ?? id.value, owner: owner.value, dialect: dialect.value, text: text.value });
+  const draft = () => ({
+    id: stored?.id ?? id.value,
+    owner: owner.value,
+    dialect: dialect.value,
+    text: text.value,
+  });
 
   const refresh = latestOnly(signal, preview, async (latest) => {
     text.placeholder = EXAMPLES[dialect.value];
     fill(outcome);
-    if (!text.value.trim()) return fill(preview, element("p.muted", "Type an expression to test it on recent events."));
+    if (!text.value.trim())
+      return fill(preview, element("p.muted", "Type an expression to test it on recent events."));
     await pause(TYPING_PAUSE_MS);
     fill(preview, report(await send("POST", "console/preview", draft(), latest)));
   });
@@ -41,11 +59,10 @@ export function editor({ stored, identity, signal, onClose }) {
     await send("DELETE", `console/draft?${new URLSearchParams({ id: stored.id })}`);
     onClose(`Deleted ${stored.id}.`);
   });
-  function close() {
-    if (text.value === initialText || confirm("Discard your changes?")) onClose();
-  }
-
   const initialText = text.value;
+  const mayClose = () => !node.isConnected || text.value === initialText || confirm("Discard your changes?");
+  const close = () => mayClose() && onClose();
+
   const node = form(
     "form.card",
     save,
@@ -67,23 +84,31 @@ export function editor({ stored, identity, signal, onClose }) {
   node.addEventListener("keydown", (event) => event.key === "Escape" && close());
   dialect.value = stored?.dialect ?? "";
   refresh();
-  return node;
+  return { node, mayClose };
 }
 
 function report(preview) {
-  const warnings = preview.warnings.map((warning) => notice("warning", warning.message));
+  const warnings = preview.warnings.map((warning) => notice("warning", prose(warning.message)));
   const incomplete = !preview.complete && notice("warning", "The time limit left some events untested.");
   if (!preview.event_count) {
-    return [warnings, incomplete || element("p.muted", "The expression is valid. There are no recent events to test it on.")];
+    return [
+      warnings,
+      incomplete || element("p.muted", "The expression is valid. There are no recent events to test it on."),
+    ];
   }
-  const share = (count, tone) => bar(count / preview.event_count, rounded((100 * count) / preview.event_count, "%"), tone);
+  const share = (count, tone) =>
+    bar(count / preview.event_count, rounded((100 * count) / preview.event_count, "%"), tone);
   const total = `Matches ${integer(preview.match_count)} of ${counted(preview.event_count, "recent event")}`;
   return [
     warnings,
     incomplete,
     element("div", total, share(preview.match_count)),
-    preview.conditions.map((one) => element("div", element("code.clamp", one.text), share(one.match_count, "neutral"))),
+    preview.conditions.map((one) =>
+      element("div", element("code.clamp", one.text), share(one.match_count, "neutral")),
+    ),
     element("small", `Expected cost: ${nanoseconds(preview.cost_ns)} per event`),
-    preview.examples.map((json) => element("details", element("summary", "A matching event"), element("pre", indented(json)))),
+    preview.examples.map((json) =>
+      element("details", element("summary", "A matching event"), element("pre", indented(json))),
+    ),
   ];
 }

@@ -11,15 +11,21 @@ export class Table {
   /** Each column is [title, function from an item to its cell's content, optional class]. */
   constructor(columns) {
     this.#columns = columns;
-    const titles = columns.map(([title, , className = ""]) => element("th", { scope: "col", className }, title));
+    const titles = columns.map(([title, , className = ""]) =>
+      element("th", { scope: "col", className }, title),
+    );
     const table = element("table", element("thead", element("tr", titles)), this.#body);
     this.#scroller = element("div.scroll", { hidden: true }, table);
     this.node = element("div", this.#scroller, this.#placeholder);
   }
 
   show(items, whenEmpty) {
-    const cells = (item) => this.#columns.map(([, content, className = ""]) => element("td", { className }, content(item)));
-    fill(this.#body, items.map((item) => element("tr", cells(item))));
+    const cells = (item) =>
+      this.#columns.map(([, content, className = ""]) => element("td", { className }, content(item)));
+    fill(
+      this.#body,
+      items.map((item) => element("tr", cells(item))),
+    );
     fill(this.#placeholder, items.length === 0 && whenEmpty);
     this.#scroller.hidden = items.length === 0;
   }

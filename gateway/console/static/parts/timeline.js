@@ -35,8 +35,17 @@ export class Timeline {
 /** A mark's label in a chart, its sentence and its colour. */
 export function describeMark(mark) {
   if (mark.kind === "resize") {
-    return { label: `resize ${mark.shards}×${mark.replicas}`, text: `Resized to ${poolSize(mark)}`, colour: "good" };
+    return {
+      label: `resize ${mark.shards}×${mark.replicas}`,
+      text: `Resized to ${poolSize(mark)}`,
+      colour: "good",
+    };
   }
-  if (mark.kind === "restart") return { label: "restart", text: `Worker ${mark.worker} restarted`, colour: "bad" };
-  return { label: `gen ${mark.generation}`, text: `Swapped to index generation ${mark.generation}`, colour: "muted" };
+  if (mark.kind === "restart")
+    return { label: "restart", text: `Worker ${mark.worker} restarted`, colour: "bad" };
+  return {
+    label: `gen ${mark.generation}`,
+    text: `Swapped to index generation ${mark.generation}`,
+    colour: "muted",
+  };
 }

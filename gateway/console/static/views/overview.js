@@ -1,8 +1,31 @@
 // Health, throughput, latency and the load of each worker. A named tenant sees its traffic and quotas.
 
 import { poll } from "../api.js";
-import { badge, bar, card, element, emptyState, fill, heading, notice, select, slot, tile } from "../dom.js";
-import { NONE, bytes, capitalised, clock, duration, integer, milliseconds, poolSize, rounded } from "../format.js";
+import {
+  badge,
+  bar,
+  card,
+  element,
+  emptyState,
+  fill,
+  heading,
+  notice,
+  prose,
+  select,
+  slot,
+  tile,
+} from "../dom.js";
+import {
+  NONE,
+  bytes,
+  capitalised,
+  clock,
+  duration,
+  integer,
+  milliseconds,
+  poolSize,
+  rounded,
+} from "../format.js";
 import { latencyChart, throughputChart } from "../parts/chart.js";
 import { Table } from "../parts/table.js";
 import { Timeline, describeMark } from "../parts/timeline.js";
@@ -18,7 +41,10 @@ export function overview({ identity, signal }) {
   const [throughput, latency] = [throughputChart(signal), latencyChart(signal)];
   const [problems, warnings, verdict, tiles] = [slot(), slot(), element("div.row"), element("div.tiles")];
   const details = identity.tenant === "default" ? clusterDetails(timeline) : tenantDetails();
-  const span = select({ ariaLabel: "Period", onchange: draw }, { 60: "Last minute", 300: "Last 5 minutes", 900: "Last 15 minutes" });
+  const span = select(
+    { ariaLabel: "Period", onchange: draw },
+    { 60: "Last minute", 300: "Last 5 minutes", 900: "Last 15 minutes" },
+  );
   span.value = 300;
 
   function draw() {
@@ -31,7 +57,10 @@ export function overview({ identity, signal }) {
     if (health) {
       const facts = element("span.muted", `${poolSize(status)} · up ${duration(status.uptime_s)}`);
       fill(verdict, badge(TONES[health.verdict], capitalised(health.verdict)), facts);
-      fill(warnings, health.problems.map((problem) => notice(TONES[health.verdict], capitalised(problem))));
+      fill(
+        warnings,
+        health.problems.map((problem) => notice(TONES[health.verdict], prose(capitalised(problem)))),
+      );
     }
     fill(tiles, headlineFigures(status, timeline));
     details.update(status);
@@ -43,7 +72,11 @@ export function overview({ identity, signal }) {
     problems,
     warnings,
     tiles,
-    element("div.columns", card("Throughput", "Events per second", throughput.node), card("Latency", "Milliseconds to match a request", latency.node)),
+    element(
+      "div.columns",
+      card("Throughput", "Events per second", throughput.node),
+      card("Latency", "Milliseconds to match a request", latency.node),
+    ),
     details.node,
   ];
 }
@@ -57,7 +90,11 @@ function headlineFigures({ counters, subscriptions, generation, memory, segments
   const latest = (name) => milliseconds(timeline.recent(name, RECENT_S).at(-1));
   const size = (...parts) => bytes(sum(parts.flatMap(Object.values)));
   return [
-    tile("Events per second", rate("events"), counters && `${integer(counters.events_matched)} in total, ${integer(counters.events_refused)} refused`),
+    tile(
+      "Events per second",
+      rate("events"),
+      counters && `${integer(counters.events_matched)} in total, ${integer(counters.events_refused)} refused`,
+    ),
     tile("Matches per second", rate("matches"), counters && `${integer(counters.matches)} in total`),
     tile("Median latency", latest("p50_ms"), `99th percentile ${latest("p99_ms")}`),
     tile("Subscriptions", integer(subscriptions), counters && `Index generation ${generation}`),
@@ -84,15 +121,23 @@ function clusterDetails(timeline) {
     const withRates = (worker) => {
       const before = previous?.workers.find((one) => one.pid && one.pid === worker.pid);
       if (!before) return worker;
-      const perSecond = (name) => Math.max(0, worker[name] - before[name]) / (status.uptime_s - previous.uptime_s);
+      const perSecond = (name) =>
+        Math.max(0, worker[name] - before[name]) / (status.uptime_s - previous.uptime_s);
       return { ...worker, load: Math.min(1, perSecond("busy_us") / 1e6), rate: perSecond("events") };
     };
     workers.show(status.workers.map(withRates));
-    changes.show(timeline.marks.slice(-CHANGES_SHOWN).reverse(), emptyState("No recent changes", "Index swaps, resizes and restarts appear here."));
+    changes.show(
+      timeline.marks.slice(-CHANGES_SHOWN).reverse(),
+      emptyState("No recent changes", "Index swaps, resizes and restarts appear here."),
+    );
     previous = status;
   }
 
-  const node = element("div.columns", card("Workers", "Load is the share of time spent on batches", workers.node), card("Recent changes", "", changes.node));
+  const node = element(
+    "div.columns",
+    card("Workers", "Load is the share of time spent on batches", workers.node),
+    card("Recent changes", "", changes.node),
+  );
   node.lastChild.classList.add("narrow");
   return { node, update };
 }
@@ -103,6 +148,7 @@ function tenantDetails() {
     ["Used", (one) => integer(one.used), "number"],
     ["Quota", (one) => (one.quota == null ? "Unlimited" : integer(one.quota)), "number"],
   ]);
-  const update = ({ quotas, usage }) => table.show(Object.entries(quotas).map(([name, quota]) => ({ name, quota, used: usage[name] })));
+  const update = ({ quotas, usage }) =>
+    table.show(Object.entries(quotas).map(([name, quota]) => ({ name, quota, used: usage[name] })));
   return { node: card("Quotas", "", table.node), update };
 }

@@ -4,7 +4,12 @@ import { session } from "../api.js";
 import { element, errorNotice, field, form } from "../dom.js";
 
 export function signIn(error, onToken) {
-  const token = element("input", { type: "password", required: true, autocomplete: "off", pattern: "[ -~]+" });
+  const token = element("input", {
+    type: "password",
+    required: true,
+    autocomplete: "off",
+    pattern: "[ -~]+",
+  });
   const submit = () => {
     session.token = token.value.trim();
     onToken();
@@ -13,7 +18,12 @@ export function signIn(error, onToken) {
     "form.card.sign-in",
     submit,
     element("h1", "Sign in"),
-    element("p.muted", "Paste your account's token, or run ", element("code.nowrap", "pubsub-cluster login"), " on the cluster's host and open the link it prints."),
+    element(
+      "p.muted",
+      "Paste your account's token, or run ",
+      element("code.nowrap", "pubsub-cluster login"),
+      " on the cluster's host and open the link it prints.",
+    ),
     error && errorNotice(error),
     field("Token", token),
     element("button.primary", "Sign in"),

@@ -8,30 +8,52 @@ import { Table } from "../parts/table.js";
 
 const TYPING_PAUSE_MS = 300;
 
-export const subscriptionLink = (id, text = id) => element("a", { href: `#subscriptions?${new URLSearchParams({ id })}` }, text);
+export const subscriptionLink = (id, text = id) =>
+  element("a", { href: `#subscriptions?${new URLSearchParams({ id })}` }, text);
 
 export function subscriptions({ identity, params, signal }) {
   const [problems, outcome, panel] = [slot(), slot(), element("div.slot.narrow.sticky")];
-  const query = element("input.grow", { type: "search", ariaLabel: "Search", placeholder: "Search ids, owners and expressions", value: params.get("id") ?? "" });
+  const query = element("input.grow", {
+    type: "search",
+    ariaLabel: "Search",
+    placeholder: "Search ids, owners and expressions",
+    value: params.get("id") ?? "",
+  });
   const order = select({ ariaLabel: "Order" }, { search: "Oldest first", "most-matched": "Most matched" });
   const progress = element("small.grow", { role: "status" });
   const more = button("Show more", () => load({ continues: true }));
   const table = new Table([
     ["Id", (one) => button(one.id, () => open(one.id), "button.link")],
     ["Owner", (one) => one.owner],
-    ["Expression", (one) => element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text), "wide"],
+    [
+      "Expression",
+      (one) => element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text),
+      "wide",
+    ],
     ["Matches", (one) => integer(one.matches), "number"],
-    ["Last match", (one) => (one.last_match ? `${duration(Date.now() / 1e3 - one.last_match / 1e6)} ago` : NONE), "number"],
+    [
+      "Last match",
+      (one) => (one.last_match ? `${duration(Date.now() / 1e3 - one.last_match / 1e6)} ago` : NONE),
+      "number",
+    ],
   ]);
-  let found;
+  let found, editing;
 
   const load = latestOnly(signal, problems, async (latest, { continues = false, delayMs = 0 } = {}) => {
     const before = continues ? found : { items: [], next: 0, scanned: 0 };
     more.hidden = !continues;
     fill(progress, "Searching…");
     await pause(delayMs);
-    const page = await get(`console/${order.value}`, { query: query.value, after: before.next }, latest).finally(() => latest.aborted || fill(progress));
-    found = { items: [...before.items, ...page.items], next: page.next, scanned: before.scanned + page.scanned };
+    const page = await get(
+      `console/${order.value}`,
+      { query: query.value, after: before.next },
+      latest,
+    ).finally(() => latest.aborted || fill(progress));
+    found = {
+      items: [...before.items, ...page.items],
+      next: page.next,
+      scanned: before.scanned + page.scanned,
+    };
     table.show(found.items, nothingFound());
     more.hidden = found.next === null;
     fill(more, query.value ? "Search further" : "Show more");
@@ -41,13 +63,16 @@ export function subscriptions({ identity, params, signal }) {
   });
 
   function nothingFound() {
-    if (order.value === "most-matched") return emptyState("No matches yet", "Counts start when the cluster starts.");
-    if (found.next !== null) return emptyState("Nothing found so far", "More subscriptions remain to be searched.");
+    if (order.value === "most-matched")
+      return emptyState("No matches yet", "Counts start when the cluster starts.");
+    if (found.next !== null)
+      return emptyState("Nothing found so far", "More subscriptions remain to be searched.");
     if (query.value) return emptyState("Nothing found", "No subscription contains all of these words.");
     return emptyState("No subscriptions yet", "Create one here, or load a file with “pubsub-cluster load”.");
   }
 
-  const open = latestOnly(signal, outcome, async (latest, id) => {
+  const open = (id) => (!editing || editing.mayClose()) && showEditor(id);
+  const showEditor = latestOnly(signal, outcome, async (latest, id) => {
     const opener = document.activeElement;
     const stored = id === null ? null : await get("console/draft", { id }, latest);
     const onClose = (message) => {
@@ -58,7 +83,8 @@ export function subscriptions({ identity, params, signal }) {
       load();
     };
     fill(outcome);
-    fill(panel, editor({ stored, identity, signal: latest, onClose }));
+    editing = editor({ stored, identity, signal: latest, onClose });
+    fill(panel, editing.node);
     panel.querySelector(stored ? "textarea" : "input").focus();
   });
 
@@ -74,6 +100,19 @@ export function subscriptions({ identity, params, signal }) {
   load();
   if (params.has("id")) open(params.get("id"));
 
-  const list = element("section.card", form("form.row", load, query, order, element("button", "Refresh")), problems, table.node, element("div.row", progress, more));
-  return [heading("Subscriptions", button("New subscription", () => open(null), "button.primary")), outcome, element("div.columns.start", list, panel)];
+  const list = element(
+    "section.card",
+    form("form.row", load, query, order, element("button", "Refresh")),
+    problems,
+    table.node,
+    element("div.row", progress, more),
+  );
+  return [
+    heading(
+      "Subscriptions",
+      button("New subscription", () => open(null), "button.primary"),
+    ),
+    outcome,
+    element("div.columns.start", list, panel),
+  ];
 }

@@ -14,14 +14,45 @@ const IDS_SHOWN = 3;
 
 export function tail({ signal }) {
   const [problems, state] = [slot(), element("span")];
-  const kind = select({ ariaLabel: "Show", onchange: draw }, { all: "All events", matched: "Matched", unmatched: "Unmatched" });
+  const kind = select(
+    { ariaLabel: "Show", onchange: draw },
+    { all: "All events", matched: "Matched", unmatched: "Unmatched" },
+  );
   const toggle = button("", () => setPaused(!isPaused));
   const table = new Table([
     ["Time", (one) => clock(one.at / 1e6)],
-    ["Result", (one) => (one.match_count ? badge("good", counted(one.match_count, "match", "matches")) : badge("neutral", "Unmatched"))],
-    ["Event", (one) => element("code.clamp", { title: `Published by ${one.publisher}` }, one.json.slice(0, LENGTH_SHOWN), one.json.length > LENGTH_SHOWN && "…"), "wide"],
-    ["Subscriptions", (one) => element("div.row", one.ids.slice(0, IDS_SHOWN).map((id) => subscriptionLink(id)), one.match_count > IDS_SHOWN && "…")],
-    ["Reasons", (one) => (one.truncated ? element("small", "Too large") : button("Explain", () => openTrial(one.json))), "number"],
+    [
+      "Result",
+      (one) =>
+        one.match_count
+          ? badge("good", counted(one.match_count, "match", "matches"))
+          : badge("neutral", "Unmatched"),
+    ],
+    [
+      "Event",
+      (one) =>
+        element(
+          "code.clamp",
+          { title: `Published by ${one.publisher}` },
+          one.json.slice(0, LENGTH_SHOWN),
+          one.json.length > LENGTH_SHOWN && "…",
+        ),
+      "wide",
+    ],
+    [
+      "Subscriptions",
+      (one) =>
+        element(
+          "div.row",
+          one.ids.slice(0, IDS_SHOWN).map((id) => subscriptionLink(id)),
+          one.match_count > IDS_SHOWN && "…",
+        ),
+    ],
+    [
+      "Reasons",
+      (one) => (one.truncated ? element("small", "Too large") : button("Explain", () => openTrial(one.json))),
+      "number",
+    ],
   ]);
   const events = { all: [], matched: [], unmatched: [] }; // newest first
   let isPaused;
@@ -33,7 +64,10 @@ export function tail({ signal }) {
   }
 
   function draw() {
-    table.show(events[kind.value], emptyState("Waiting for events", "Events appear here as they are published."));
+    table.show(
+      events[kind.value],
+      emptyState("Waiting for events", "Events appear here as they are published."),
+    );
   }
 
   setPaused(false);
@@ -48,7 +82,8 @@ export function tail({ signal }) {
         list.splice(EVENTS_SHOWN);
       }
     }
-    if (fresh.length || !events.all.length) draw();
+    // Keep rows still while the user points at one of their controls.
+    if (!table.node.querySelector("a:hover, button:hover") && (fresh.length || !events.all.length)) draw();
   });
 
   const note = "A sample of up to five matched and five unmatched events per second";

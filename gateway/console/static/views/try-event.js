@@ -1,7 +1,19 @@
 // Shows what an event would match, what it would nearly match, and why.
 
 import { latestOnly, send } from "../api.js";
-import { badge, button, card, element, emptyState, field, fill, form, heading, notice, slot } from "../dom.js";
+import {
+  badge,
+  button,
+  card,
+  element,
+  emptyState,
+  field,
+  fill,
+  form,
+  heading,
+  notice,
+  slot,
+} from "../dom.js";
 import { counted, indented } from "../format.js";
 import { subscriptionLink } from "./subscriptions.js";
 
@@ -17,9 +29,18 @@ export function openTrial(json) {
 }
 
 export function tryEvent({ identity, signal }) {
-  const event = element("textarea", { rows: 18, required: true, spellcheck: false, placeholder: '{"origin": "JFK", "delay": 75}', value: sessionStorage.getItem("event") ?? "" });
+  const event = element("textarea", {
+    rows: 18,
+    required: true,
+    spellcheck: false,
+    placeholder: '{"origin": "JFK", "delay": 75}',
+    value: sessionStorage.getItem("event") ?? "",
+  });
   const query = element("input", { placeholder: "Words in the id, owner or expression" });
-  const prompt = element("div.card", emptyState("No event tried yet", "Paste a JSON object, or pick an event in the live tail."));
+  const prompt = element(
+    "div.card",
+    emptyState("No event tried yet", "Paste a JSON object, or pick an event in the live tail."),
+  );
   const results = element("div.stack", prompt);
   // The index answers only publishers, and for the whole tenant. Others get the matches that the scan finds.
   const usesIndex = identity.roles.includes("publisher") && identity.owner === null;
@@ -34,11 +55,28 @@ export function tryEvent({ identity, signal }) {
     const scan = latestOnly(latest, problems, async (scanning) => {
       fill(problems);
       fill(progress, "Looking…");
-      found = merged(found, await send("POST", "console/nearest", { ...request, after: found.next }, scanning).finally(() => fill(progress)));
-      fill(misses, found.misses.length ? found.misses.map(missReason) : emptyState("No misses", "None among the subscriptions checked."));
-      fill(progress, `Checked ${found.next === null ? "all" : "the first"} ${counted(found.scanned, "subscription")}`);
+      found = merged(
+        found,
+        await send("POST", "console/nearest", { ...request, after: found.next }, scanning).finally(() =>
+          fill(progress),
+        ),
+      );
+      fill(
+        misses,
+        found.misses.length
+          ? found.misses.map(missReason)
+          : emptyState("No misses", "None among the subscriptions checked."),
+      );
+      fill(
+        progress,
+        `Checked ${found.next === null ? "all" : "the first"} ${counted(found.scanned, "subscription")}`,
+      );
       further.hidden = found.next === null;
-      if (!usesIndex) fill(matches, matchCard(found.match_count, found.matches, found.next !== null || request.query !== ""));
+      if (!usesIndex)
+        fill(
+          matches,
+          matchCard(found.match_count, found.matches, found.next !== null || request.query !== ""),
+        );
     });
 
     further.hidden = true;
@@ -47,14 +85,34 @@ export function tryEvent({ identity, signal }) {
       const { count, items } = await send("POST", "console/matches", request, latest);
       fill(matches, matchCard(count, items, false));
     }
-    fill(results, matches, card("Nearest misses", "Fewest failed conditions first", element("div.row", progress, further), problems, misses));
+    fill(
+      results,
+      matches,
+      card(
+        "Nearest misses",
+        "Fewest failed conditions first",
+        element("div.row", progress, further),
+        problems,
+        misses,
+      ),
+    );
     await scan();
   });
 
   event.addEventListener("change", () => sessionStorage.setItem("event", event.value));
   if (event.value) run();
-  const submit = element("div.row", element("button.primary", "Try"), element("small", "Nothing is published and nobody is notified."));
-  const inputs = form("form.card.narrow.sticky", run, field("Event", event), field("Limit misses to (optional)", query), submit);
+  const submit = element(
+    "div.row",
+    element("button.primary", "Try"),
+    element("small", "Nothing is published and nobody is notified."),
+  );
+  const inputs = form(
+    "form.card.narrow.sticky",
+    run,
+    field("Event", event),
+    field("Limit misses to (optional)", query),
+    submit,
+  );
   return [heading("Try an event"), element("div.columns.start", inputs, results)];
 }
 
@@ -75,7 +133,9 @@ function matchCard(count, items, isPartial) {
     "Matches",
     [counted(count, "subscription"), items.length < count && `, ${items.length} shown`],
     isPartial && notice("warning", "Only among the subscriptions checked below."),
-    count ? element("div.short", element("div.scroll.stack", reasons)) : emptyState("No matches", "The nearest misses show what would have to change."),
+    count
+      ? element("div.short", element("div.scroll.stack", reasons))
+      : emptyState("No matches", "The nearest misses show what would have to change."),
   );
 }
 
@@ -91,14 +151,19 @@ function reason(item, index, verdict) {
     "details.reason",
     { open: index < EXPANDED },
     element("summary", element("strong", item.id), element("span.muted", item.owner), verdict),
-    element("div.lines", item.lines.map(treeLine)),
+    element("div.lines", tree(item.lines)),
     element("small", subscriptionLink(item.id, "Open in the editor")),
   );
 }
 
-/** A line of `pubsub-cluster explain`, where + marks what holds and - what does not. */
-function treeLine(line) {
-  const [, indent, sign, text] = line.match(/^( *)([+-]) (.*)$/s) ?? [];
-  if (!sign) return element("pre.muted", line);
-  return element(sign === "+" ? "pre.good" : "pre.bad", indent, element("span", sign === "+" ? "✓ " : "✗ "), text);
+/** The lines of `pubsub-cluster explain`, where + marks what holds and - what does not. */
+function tree(lines) {
+  let holdingDepth = Infinity; // what fails inside a node that holds is not a cause of the miss
+  return lines.map((line) => {
+    const [, indent, sign, text] = line.match(/^( *)([+-]) (.*)$/s) ?? [];
+    if (!sign) return element("pre.muted", line);
+    if (indent.length <= holdingDepth) holdingDepth = sign === "+" ? indent.length : Infinity;
+    if (sign === "+") return element("pre.good", indent, element("span", "✓ "), text);
+    return element(indent.length > holdingDepth ? "pre.muted" : "pre.bad", indent, "✗ ", text);
+  });
 }

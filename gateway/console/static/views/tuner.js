@@ -16,7 +16,14 @@ export function tuner({ signal }) {
   const [chart, resize, thresholds] = [throughputChart(signal), resizeControl(), thresholdControl()];
   const [problems, outcome, state, tiles] = [slot(), slot(), element("span"), element("div.tiles")];
   const tables = new Table([
-    ["Key", (one) => element("code", one.attributes.map((name, i) => (one.slices[i] ? `${name}/${one.slices[i]}` : name)).join(", "))],
+    [
+      "Key",
+      (one) =>
+        element(
+          "code",
+          one.attributes.map((name, i) => (one.slices[i] ? `${name}/${one.slices[i]}` : name)).join(", "),
+        ),
+    ],
     ["Form", (one) => one.form],
     ["Clauses", (one) => integer(one.clauses), "number"],
     ["Expected", (one) => bar(one.expected_cost / one.scale, nanoseconds(one.expected_cost), "neutral")],
@@ -45,10 +52,19 @@ export function tuner({ signal }) {
     const tuning = await get("v1/tune", {}, signal);
     const found = tuning.layout.tables ?? [];
     const scale = Math.max(...found.flatMap((one) => [one.expected_cost, one.observed_cost ?? 0]));
-    tables.show(found.map((one) => ({ ...one, scale })), emptyState("No hash tables", "The tuner creates one when enough subscriptions test the same attributes."));
+    tables.show(
+      found.map((one) => ({ ...one, scale })),
+      emptyState(
+        "No hash tables",
+        "The tuner creates one when enough subscriptions test the same attributes.",
+      ),
+    );
     const history = JSON.stringify(tuning.history);
     if (history !== loggedHistory) {
-      log.show(tuning.history.toReversed().flatMap(logEntries), emptyState("No decisions yet", "Each rebuild is listed here with its reason."));
+      log.show(
+        tuning.history.toReversed().flatMap(logEntries),
+        emptyState("No decisions yet", "Each rebuild is listed here with its reason."),
+      );
     }
     loggedHistory = history;
     thresholds.update(tuning.settings);
@@ -71,7 +87,12 @@ export function tuner({ signal }) {
     tiles,
     element(
       "div.columns.start",
-      element("div.stack.short", card("Throughput", "Events per second", chart.node), card("Hash tables", "Cost per event; name/8 is a range in 8 slices", tables.node), card("Decision log", "Newest generation first", log.node)),
+      element(
+        "div.stack.short",
+        card("Throughput", "Events per second", chart.node),
+        card("Hash tables", "Cost per event; name/8 is a range in 8 slices", tables.node),
+        card("Decision log", "Newest generation first", log.node),
+      ),
       element("div.stack.narrow", resize.node, thresholds.node),
     ),
   ];
@@ -79,10 +100,26 @@ export function tuner({ signal }) {
 
 function headlineFigures({ layout, generation, base_rows, delta_rows, sampled_events }) {
   return [
-    tile("Index generation", integer(generation), `${integer(base_rows)} indexed, ${integer(delta_rows)} added since`),
-    tile("Index size", layout.size_bytes ? bytes(layout.size_bytes) : NONE, counted(layout.table_count ?? 0, "hash table")),
-    tile("Expected cost per event", nanoseconds(layout.expected_cost_per_event), `${counted(sampled_events, "event")} sampled`),
-    tile("Observed cost per event", nanoseconds(layout.observed_cost_per_event), `${counted(layout.observed_events ?? 0, "event")} observed`),
+    tile(
+      "Index generation",
+      integer(generation),
+      `${integer(base_rows)} indexed, ${integer(delta_rows)} added since`,
+    ),
+    tile(
+      "Index size",
+      layout.size_bytes ? bytes(layout.size_bytes) : NONE,
+      counted(layout.table_count ?? 0, "hash table"),
+    ),
+    tile(
+      "Expected cost per event",
+      nanoseconds(layout.expected_cost_per_event),
+      `${counted(sampled_events, "event")} sampled`,
+    ),
+    tile(
+      "Observed cost per event",
+      nanoseconds(layout.observed_cost_per_event),
+      `${counted(layout.observed_events ?? 0, "event")} observed`,
+    ),
   ];
 }
 
@@ -90,15 +127,28 @@ function headlineFigures({ layout, generation, base_rows, delta_rows, sampled_ev
 function logEntries({ generation, error, decisions = [], ...build }) {
   if (error) return [{ generation, tone: "bad", kind: "failed", subject: NONE, reason: error.condition }];
   const subject = `${counted(build.subscriptions, "subscription")} in ${rounded(build.seconds, " s")}`;
-  const reason = [build.reason, build.tables_chosen_anew && `tables replanned: ${build.tables_chosen_anew}`].filter(Boolean).join("; ");
+  const reason = [build.reason, build.tables_chosen_anew && `tables replanned: ${build.tables_chosen_anew}`]
+    .filter(Boolean)
+    .join("; ");
   return [
-    { generation, tone: "good", kind: "rebuilt", subject, reason },
+    { generation, tone: "good", kind: "rebuilt", subject, reason: capitalised(reason) },
     ...decisions.map(({ kind, attributes, moved, ...figures }) => ({
       generation,
       tone: "neutral",
       kind,
-      subject: [element("code", attributes.join(", ")), element("small", ` ${integer(moved)} moved`)],
-      reason: Object.entries(figures).map(([name, value]) => `${name.replaceAll("_", " ")} ${rounded(value)}`).join(", "),
+      subject: [
+        element("code", attributes.join(", ")),
+        " ",
+        element("small.nowrap", `${integer(moved)} moved`),
+      ],
+      reason: decisionReason(figures),
     })),
   ];
+}
+
+/** Each kind of decision compares one figure with one threshold. */
+function decisionReason({ power, power_min, benefit, benefit_min, margin, margin_max }) {
+  if (power != null) return `It helps ${counted(power, "subscription")}; rp_min is ${rounded(power_min)}`;
+  if (benefit != null) return `It held ${counted(benefit, "subscription")}; b_min is ${rounded(benefit_min)}`;
+  return `A cluster cost ${rounded(margin)} extra checks per event; bm_max is ${rounded(margin_max)}`;
 }

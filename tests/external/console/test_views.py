@@ -1,0 +1,171 @@
+"""The console's views and states, against a real cluster."""
+
+import re
+
+import pytest
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.gateway.login_links import new_login_link
+from tests.external.servers import free_ports
+
+pytestmark = pytest.mark.integration
+MARKUP = "<b>bold</b> & <img alt=x>"
+BIG = 2**53 + 1  # JavaScript would round it
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(http=f"127.0.0.1:{free_ports(1)[0]}") as started:
+        yield started
+
+
+@pytest.fixture
+def client(cluster):
+    with cluster.client(timeout_s=60) as connected:
+        yield connected
+        connected.unsubscribe_many([one.id for one in connected.subscriptions()])
+
+
+@pytest.fixture
+def visit(page, cluster):
+    """Sign in with a login link, and return a function that opens a view by keyboard."""
+    page.goto(new_login_link(cluster.data_dir, cluster.started["http"]["url"]))
+
+    def open_view(title):
+        page.get_by_role("link", name=title).press("Enter")
+        page.get_by_role("heading", name=title, level=1).wait_for()
+
+    return open_view
+
+
+def test_each_view_of_a_new_cluster_says_why_it_is_empty(page, visit, expect, screenshot):
+    for title, text in {
+        "Overview": "No events in this period",
+        "Subscriptions": "No subscriptions yet",
+        "Try an event": "No event tried yet",
+        "Live tail": "Waiting for events",
+        "Tuner": "No hash tables",
+    }.items():
+        visit(title)
+        expect(page.get_by_text(text).first).to_be_visible()
+        screenshot(f"empty-{title.split()[0].lower()}")
+    assert "login" not in page.url
+    page.get_by_label("Theme").select_option("dark")
+    page.reload()
+    expect(page.locator("html")).to_have_css("color-scheme", "dark")
+
+
+def test_the_editor_works_by_keyboard_and_previews(page, visit, client, expect, screenshot):
+    client.publish([{"city": "Paris"}, {"city": "Rome"}])
+    visit("Subscriptions")
+    keys = page.keyboard
+    keys.press("Tab")
+    keys.press("Enter")
+    expect(page.get_by_label("Id", exact=True)).to_be_focused()
+    for text in ("../a?b", MARKUP, ""):
+        keys.type(text)
+        keys.press("Tab")
+    keys.type("city LIKE ")
+    expect(page.locator("form .notice.bad")).to_contain_text("^")
+    screenshot("error-expression")
+    keys.type("'P%'")
+    expect(page.locator(".notice.warning").first).to_contain_text("%")
+    screenshot("warning")
+    page.get_by_label("Dialect").press("ArrowDown")
+    expect(page.get_by_text("Matches 1 of")).to_be_visible()
+    keys.press("Control+Enter")
+    expect(page.get_by_role("cell", name=MARKUP)).to_be_visible()
+    assert client.publish([{"city": "Porto"}], ids=True).ids_of(0) == ["../a?b"]
+
+    page.get_by_role("button", name="../a?b").press("Enter")
+    expect(page.get_by_label("Dialect")).to_have_value("sql")
+    page.once("dialog", lambda dialog: dialog.accept())
+    page.get_by_role("button", name="Delete").press("Enter")
+    expect(page.get_by_text("No subscriptions yet")).to_be_visible()
+
+
+def test_search_pages_and_counts(page, visit, client, expect):
+    client.subscribe_many({"id": f"n{n}", "expr": f"n = {n}"} for n in range(120))
+    client.publish([{"n": 117}] * 3)
+    visit("Subscriptions")
+    rows = page.locator("tbody tr")
+    expect(rows).to_have_count(50)
+    page.get_by_role("button", name="Show more").click()
+    expect(rows).to_have_count(100)
+    page.get_by_label("Search").fill("n11")
+    expect(page.get_by_text("11 shown · searched all 120 subscriptions")).to_be_visible()
+    page.get_by_label("Order").select_option("Most matched")
+    expect(rows).to_have_count(1)
+    expect(rows.locator("td").nth(3)).to_have_text("3")
+
+
+def test_an_event_from_the_tail_is_explained(page, visit, client, expect, screenshot):
+    client.subscribe(f"n = {BIG}", id=MARKUP)
+    client.subscribe(f"n = {BIG} AND note = 'other'", id="close")
+    visit("Live tail")
+    expect(page.get_by_text("Waiting for events")).to_be_visible()
+    client.publish([{"n": BIG, "note": MARKUP}, {"n": 1}])
+    expect(page.locator("tbody .badge")).to_have_text(["Unmatched", "1 match"])
+    expect(page.locator("main b, main img")).to_have_count(0)
+    page.get_by_label("Show").select_option("matched")
+    page.get_by_role("button", name="Explain").click()
+    expect(page.get_by_role("region", name="Matches")).to_contain_text(MARKUP)
+    expect(page.get_by_role("region", name="Nearest misses")).to_contain_text(f'note is "{MARKUP}"')
+    page.get_by_label("Event", exact=True).fill('{"n": ')
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("json", re.IGNORECASE))
+    screenshot("error-event")
+
+
+def test_the_tuners_controls_change_the_cluster(page, visit, client, expect, screenshot):
+    client.subscribe("n = 1")
+    visit("Tuner")
+    expect(page.get_by_text("Adapting")).to_be_visible()
+    for typed, message, stored in (("50", "to 50", 50), ("", "to its default", "auto")):
+        page.locator("#bm_max").fill(typed)
+        page.locator("#bm_max").press("Enter")
+        expect(page.get_by_text(f"Set bm_max {message}")).to_be_visible()
+        assert client.tune_show()["settings"]["bm_max"] == stored
+    page.get_by_role("button", name="Rebuild now").click()
+    expect(page.get_by_role("region", name="Decision log")).to_contain_text("1 subscription in")
+    page.get_by_role("button", name="Freeze tables").click()
+    expect(page.get_by_text("Frozen")).to_be_visible()
+    page.get_by_label("Replicas", exact=True).fill("100000")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("Too many workers")
+    screenshot("error-resize")
+    page.get_by_label("Replicas", exact=True).fill("2")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("img", name="Resized to 1 shard × 2 replicas")).to_be_visible()  # noqa: RUF001
+
+
+def test_a_tenant_sees_only_its_own_until_it_is_revoked(page, cluster, client, expect, screenshot):
+    client.subscribe("n = 1", id="foreign")
+    with cluster.client(tenant="acme") as acme:
+        acme.subscribe("n = 1", id="own")
+    page.goto(cluster.started["http"]["url"])
+    page.get_by_label("Token").fill(client.account_add("ops", tenant="acme", roles=["operator"])["token"])
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("region", name="Quotas")).to_contain_text("Unlimited")
+    expect(page.get_by_role("link", name="Tuner")).to_have_count(0)
+    screenshot("tenant")
+    page.get_by_role("link", name="Try an event").click()
+    page.get_by_label("Event", exact=True).fill('{"n": 1}')
+    page.keyboard.press("Control+Enter")
+    expect(page.locator("summary strong")).to_have_text(["own"])
+    client.account_revoke("ops")
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+    screenshot("sign-in")
+
+
+def test_it_reports_a_lost_cluster_and_recovers(page, expect, screenshot):
+    with Cluster(http=f"127.0.0.1:{free_ports(1)[0]}") as cluster:
+        page.goto(new_login_link(cluster.data_dir, cluster.started["http"]["url"]))
+        expect(page.get_by_text("Healthy")).to_be_visible()
+        cluster.kill()
+        expect(page.get_by_text("Disconnected.")).to_be_visible()
+        screenshot("disconnected")
+        with cluster.start().client() as client:
+            client.publish([{"n": 0}] * 77)
+        expect(page.get_by_text("77 in total")).to_be_visible()
+        expect(page.get_by_text("Disconnected.")).to_be_hidden()

@@ -1,0 +1,65 @@
+"""The console's requests. Its pages are tested in tests/external/console."""
+
+import json
+import re
+
+import pytest
+
+from pubsub_cluster.gateway.app import STATIC_DIR
+
+BIG = 2**53 + 1
+
+
+def load(http, **items):
+    body = [{"id": id, **(item if isinstance(item, dict) else {"expr": item})} for id, item in items.items()]
+    assert http.post("/v1/subscriptions", json=body).json()["loaded"] == len(items)
+
+
+@pytest.mark.parametrize(
+    ("dialect", "text"),
+    [
+        ("", f"n = {BIG}"),
+        ("", json.dumps({"attr": "n", "op": "=", "value": BIG})),
+        ("sql", f"n = {BIG}"),
+        ("eventbridge", '{"city": ["Zürich"]}'),
+        ("sns", '{"city": ["Zürich"]}'),
+    ],
+)
+def test_a_draft_survives_opening_and_saving(http, dialect, text):
+    load(http, one={"expr": "x = 0", "metadata": {"n": BIG}})
+    assert http.post("/console/draft", json={"id": "one", "text": "x = 1"}).status_code == 409
+    http.put("/console/draft", json={"id": "one", "text": text, "dialect": dialect}).raise_for_status()
+    http.put("/console/draft", json=http.get("/console/draft?id=one").json()).raise_for_status()
+    found = http.post("/console/matches", json={"event": json.dumps({"n": BIG, "city": "Zürich"})}).json()
+    assert [item["id"] for item in found["items"]] == ["one"]
+    assert http.get("/v1/subscriptions/one").json()["metadata"] == {"n": BIG}
+
+
+def test_misses_are_ranked_and_include_subscriptions_that_are_not_valid_yet(http):
+    early = {"expr": "x = 1", "valid_from": "2200-01-01"}
+    load(http, far="x = 2 AND y = 2", lone="x = 2", close="x = 1 AND y = 2", hit="x = 1", early=early)
+    found = http.post("/console/nearest", json={"event": '{"x": 1, "y": 1}'}).json()
+    assert [item["id"] for item in found["misses"]] == ["early", "close", "lone", "far"]
+    assert ([item["id"] for item in found["matches"]], found["next"]) == (["hit"], None)
+
+
+def test_an_event_that_is_invalid_or_too_costly_is_refused(http):
+    load(http, pairs="a < b")
+    for event in ("", "[1]", "{", json.dumps({"a": list(range(3_000)), "b": list(range(3_000))})):
+        assert http.post("/console/nearest", json={"event": event}).status_code == 422
+
+
+def test_an_exact_id_comes_first_and_once(http):
+    load(http, **{f"late{n}": "x = 1" for n in range(60)}, late="x = 1")
+    first = http.get("/console/search?query=late").json()
+    rest = http.get(f"/console/search?query=late&after={first['next']}").json()
+    assert [item["id"] for item in first["items"] + rest["items"]] == [
+        "late",
+        *(f"late{n}" for n in range(60)),
+    ]
+
+
+def test_no_script_parses_html():
+    scripts = "".join(path.read_text() for path in STATIC_DIR.rglob("*.js"))
+    assert "createElement" in scripts
+    assert not re.findall(r"(?:inner|outer|Adjacent)HTML|document\.write", scripts)
