@@ -7,7 +7,7 @@ number. A value lies in one or two cells (three on a boundary), and an event is 
 formed from those cells and cell c - 1.
 
 Wider ranges are split into pieces (section 3.3). The subscription is stored once per combination of pieces
-and reported once. If that needs too many copies, its widest ranges are not indexed. `plan` chooses the
+and compared once. If that needs too many copies, its widest ranges are not indexed. `plan` chooses the
 attributes, value transforms and c, and is rerun when the number of subscriptions doubles.
 
 A search visits up to 3^l buckets and about (1 - r + 2r/c)^l of the subscriptions, where r is the fraction
@@ -47,6 +47,8 @@ class HTreeCore(RangeCore):
         Buckets looked at and subscriptions compared, in the last search.
     compared : int
         Numbers compared by all deletions.
+    has_copies : bool
+        Whether some row is in several buckets, so that a search must skip repeats.
     """
 
     def __init__(self, plan: Plan | None = None) -> None:
@@ -69,6 +71,8 @@ class HTreeCore(RangeCore):
             np.zeros((4**levels, 2), np.int64),
         )
         self.lists = Lists(plan.buckets)
+        self.has_copies = False
+        self._distinct = np.zeros(0, np.uint8), np.zeros(0, np.int32)
 
     def _build(self, ranges: Ranges) -> I8:
         self._plan(self._given or chosen_plan(ranges))
@@ -84,10 +88,11 @@ class HTreeCore(RangeCore):
         return order
 
     def _insert(self, first: int, stop: int) -> None:
-        progress = np.array([first, 0], np.int64)
+        progress = np.array([first, 0, 0], np.int64)
         rows = self.store.columns[:]
         while not kernels.add_rows(rows, stop, self.index[:], self._cells, self.lists.arrays, progress):
             self.lists.grow()
+        self.has_copies |= bool(progress[2] > 1)
 
     def _delete(self, rows: I8) -> None:
         columns = self.store.columns[:]
@@ -109,7 +114,13 @@ class HTreeCore(RangeCore):
 
     def _search(self, values: Any, prepared: Any, most: int, begin: int, stops: I8, found: Any) -> int:
         data = self.store.columns[:], self.index[:], self.lists.arrays
-        return int(kernels.match(data, values, prepared, most, self._work, begin, stops, found, self.seen))
+        search = values, prepared, most, self._work, begin, stops, found, self.seen
+        if not self.has_copies:
+            return int(kernels.match(data, *search))
+        if len(self._distinct[0]) <= self.store.rows:
+            size = 2 * self.store.rows
+            self._distinct = np.zeros(size, np.uint8), np.zeros(size, np.int32)
+        return int(kernels.match_distinct((*data, *self._distinct), *search))
 
     @property
     def bytes(self) -> int:

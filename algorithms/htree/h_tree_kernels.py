@@ -23,12 +23,14 @@ import math
 from pubsub_cluster.algorithms.htree.range_kernels import satisfied
 from pubsub_cluster.algorithms.kernel_types import BucketIndex, ListArrays, Numeric, RangeArrays
 from pubsub_cluster.algorithms.list_kernels import push, remove
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.language.arrays import F8, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 
 STEP = 4
 """Prefetch distance between stages, in buckets."""
+ROW_STEP = 16
+"""The same for a list of candidates, in rows."""
 
 
 @leaf
@@ -160,8 +162,8 @@ def add_rows(
     index, cells : tuple
     lists : tuple
         As in `list_kernels`.
-    progress : int64[2]
-        The row and the copy to begin with; where it ended (out).
+    progress : int64[3]
+        The row and the copy to begin with, updated to where it ended; the most copies of a row (out).
 
     Returns
     -------
@@ -171,6 +173,7 @@ def add_rows(
     first, last = cells
     for row in range(progress[0], stop):
         copies = place_row(rows, row, index, first, last)
+        progress[2] = max(progress[2], copies)
         for copy in range(progress[1], copies):
             if not push(lists, bucket_of(copy, index[3], first, last), row):
                 progress[0], progress[1] = row, copy
@@ -332,5 +335,64 @@ def match(
             if is_done:
                 break
         seen[event, 1] = compared
+        stops[event + 1] = total
+    return values.shape[0]
+
+
+@leaf
+def distinct_rows(pool: I4, spans: I8, used: int, marks: U1, candidates: I4) -> int:
+    """List the rows of some buckets, each once, and return their count. `marks` is 0 between calls."""
+    count = 0
+    for span in range(used):
+        if span + STEP < used:
+            prefetch(pool, spans[span + STEP, 0])
+        for place in range(spans[span, 0], spans[span, 1]):
+            row = pool[place]
+            candidates[count] = row
+            count += 1 if marks[row] == 0 else 0
+            marks[row] = 1
+    for at in range(count):
+        marks[candidates[at]] = 0
+    return count
+
+
+@kernel
+def match_distinct(
+    data: tuple[RangeArrays, BucketIndex, ListArrays, U1, I4],
+    values: Numeric,
+    at: F8,
+    most: int,
+    work: tuple[I8, I8, I8, I8],
+    begin: int,
+    stops: I8,
+    found: I4,
+    seen: I8,
+) -> int:
+    """As `match`, but compare a row once even if several of the event's buckets hold a copy.
+
+    `data` ends with the two arrays of `distinct_rows`, each longer than the number of rows.
+    """
+    rows, index, (heads, pool, _), marks, candidates = data
+    starts, attribute, lo, hi = rows
+    for event in range(begin, values.shape[0]):
+        total = stops[event]
+        used, seen[event, 0] = probe(at[event], index, heads, work)
+        count = distinct_rows(pool, work[3], used, marks, candidates)
+        seen[event, 1] = count
+        for place in range(count):
+            if place + 2 * ROW_STEP < count:
+                prefetch(starts, candidates[place + 2 * ROW_STEP])
+                ahead = starts[candidates[place + ROW_STEP]]
+                prefetch(attribute, ahead)
+                prefetch(lo, ahead)
+                prefetch(hi, ahead)
+            if satisfied(rows, candidates[place], values, event):
+                if total == found.shape[0]:
+                    return event
+                found[total] = candidates[place]
+                total += 1
+                if total - stops[event] == most:
+                    seen[event, 1] = place + 1
+                    break
         stops[event + 1] = total
     return values.shape[0]

@@ -23,7 +23,6 @@ class Rows(NamedTuple):
     ----------
     stops : int64[events + 1]
     row : int32[k]
-        A row may be there twice where it lies in several buckets.
     """
 
     stops: I8

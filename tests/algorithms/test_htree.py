@@ -364,3 +364,11 @@ def test_a_matcher_is_built_anew_in_time(monkeypatch: pytest.MonkeyPatch) -> Non
         core = matcher.core  # type: ignore[attr-defined]
         assert core.store.rows <= 20
         assert name != "h-tree" or len(core.plan.axes) == 1
+
+
+def test_a_wide_row_is_compared_once_though_it_is_in_many_buckets() -> None:
+    core = HTreeCore(Plan((Axis(0), Axis(1)), 8))
+    core.build(columns([{0: (0.05, 0.95), 1: (0.05, 0.95)}] * 40))
+    found = core.match(np.array([[0.45, 0.55], [0.3, 0.7]]))
+    assert found.row.tolist() == 2 * list(range(40))
+    assert core.seen[:, 1].tolist() == [40, 40]
