@@ -80,6 +80,12 @@ class Lists:
         """Bytes of heads and of what is used of the pool."""
         return int(self.heads.nbytes) + 4 * int(self._state[0])
 
+    @property
+    def used_bytes(self) -> int:
+        """Bytes of the non-empty lists and their heads, without spare capacity or freed blocks."""
+        sizes = self.heads[:, 1]
+        return 8 * int(np.count_nonzero(sizes)) + 4 * int(sizes.sum(dtype=np.int64))
+
 
 def _checked(words: int) -> int:
     if words > POOL_MAX:

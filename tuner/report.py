@@ -10,7 +10,7 @@ import numpy as np
 from pubsub_cluster.shm.index.blob import NO_POSITION, TABLE_DIRECT, TABLE_INEXACT
 from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL
-from pubsub_cluster.tuner.planner.greedy import TABLES_MAX
+from pubsub_cluster.tuner.planner.selection import TABLES_MAX
 
 TABLES_SHOWN_MAX = TABLES_MAX
 """Must cover all tables, because `coordinator.tuning.settings` freezes those in this report."""

@@ -27,8 +27,8 @@ WIDTH_MAX = 6
 NONE, SINGLE, FIRST_TABLE = 0, 1, 2
 TABLE, FIRST, PARTS = 0, 1, 2
 """Columns of an access: its table, its first cluster or -1, its predicates."""
-START, CAPACITY, COUNT, REST, ACCESS, NEXT, EPOCH, CANDIDATE = range(8)
-"""Columns of a cluster; `START` 0: it has no piece. The last two are the dynamic algorithm's."""
+START, CAPACITY, COUNT, REST, ACCESS, NEXT = range(6)
+"""Columns of a cluster; `START` 0: it has no piece."""
 ROW = 8
 ACCESSES, CLUSTERS, TABLES, KEYS = range(4)
 """How many there are, in `ClusterArrays.counts`; of tables: how many are looked up."""

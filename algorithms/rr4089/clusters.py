@@ -162,6 +162,11 @@ class Clusters:
         """Return the attributes of a mask, ascending."""
         return tuple(sorted(attribute for attribute, bit in self._bits.items() if mask >> bit & 1))
 
+    def mask_of(self, attributes: tuple[int, ...]) -> int:
+        """Return the mask of some attributes; 0 if one of them has no bit."""
+        bits = self._bits
+        return sum(1 << bits[one] for one in attributes) if all(one in bits for one in attributes) else 0
+
     def observe(self, values: F8) -> None:
         """Take the probabilities of predicates from a sample of events, float64[events, attributes]."""
         self.statistics.observe(self.store.predicates, values)
@@ -181,6 +186,15 @@ class Clusters:
     def keeping_bytes(self) -> int:
         """Bytes of what only changes read: where each subscription lies, and its predicates."""
         return 8 * self.store.bound + self.store.parts.bytes
+
+    @property
+    def used_bytes(self) -> tuple[int, int]:
+        """Bytes of the clusters' entries, and of the headers and hash slots of non-empty clusters."""
+        rows = self.held.clusters[: self.held.counts[ck.CLUSTERS]]
+        rows = rows[rows[:, ck.COUNT] > 0]
+        words = int(rows[:, ck.COUNT].astype(np.int64) @ (rows[:, ck.REST] + 1))
+        accesses = len(np.unique(rows[:, ck.ACCESS]))
+        return 4 * words, 4 * ((ck.NEXT + 1) * len(rows) + (ck.ROW + 1) * accesses)
 
     def _refer(self) -> None:
         """Rebind the store's arrays, which may have been reallocated, and grow ours to match."""

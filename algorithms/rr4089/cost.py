@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from pubsub_cluster.tuner.model.constants import CostConstants
+
 
 class Costs(NamedTuple):
     """Cost model constants, in units of one subscription check.
@@ -34,6 +36,10 @@ class Costs(NamedTuple):
     def table(self, width: int, presence: float = 1.0) -> float:
         """Return what one more table costs: K_r + mu * (C_h + K_h * attributes)."""
         return self.retrieving + presence * (self.hashing + self.per_attribute * width)
+
+    def constants(self) -> CostConstants:
+        """Return the same table prices in the tuner's form; `hashing` includes reaching the cluster."""
+        return CostConstants(self.retrieving, self.hashing, self.per_attribute, cluster_ns=0.0, entry_ns=1.0)
 
 
 COSTS = Costs()

@@ -12,7 +12,7 @@ from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
 from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher, Conjunctions
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rr4089.counting_kernels import count_hits
-from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase
+from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase, UsedBytes
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
@@ -81,6 +81,13 @@ class Counting(TwoPhase):
     def bytes_in_all(self) -> int:
         """See `TwoPhase`."""
         return self.bytes + self._store.parts.bytes
+
+    @property
+    def used_bytes(self) -> UsedBytes:
+        """See `TwoPhase`."""
+        store = self._store
+        entries = self.subscribed.used_bytes + (8 + 4 + 1) * store.count  # owner, size and hit counter
+        return UsedBytes(entries, store.predicates.bytes, store.parts.used_bytes)
 
 
 def _refuses(conjunctions: Conjunctions) -> str | None:

@@ -1,13 +1,8 @@
 """Dynamic clustering: create and drop tables as the workload changes (RR-4089 section 4).
 
-After each change, phase 1 redistributes clusters whose benefit margin BM = nu * size reaches `margin_max`,
-and drops tables with fewer than `benefit_min` subscriptions. Phase 2 repeatedly creates the table with the
-greatest reparation power, while that is at least `power_min`. This is the number of subscriptions that
-would move to it from clusters still over the margin.
-
-Where the report is ambiguous: a move must strictly lower nu, or empty tables would be created.
-Single-equality accesses are never removed. Clusters are revisited only when tables or statistics change,
-because insertion already picks the best table.
+The decisions are the tuner's (`tuner.planner.dynamic`), applied in place to this matcher's clusters. A round
+of maintenance looks at every cluster, so it runs after a fixed share of the subscriptions has changed, or the
+statistics have. That keeps its cost per change constant.
 """
 
 from __future__ import annotations
@@ -17,19 +12,21 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher
-from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
+from pubsub_cluster.algorithms.rr4089.cost import COSTS
+from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, MatcherSums, attributes_of
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
-from pubsub_cluster.algorithms.rr4089.schema_kernels import MOVERS
-from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.tuner import messages
+from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED, Maintenance
 
-NO_OWNER = np.zeros(0, np.int32)
+ROUND_SHARE = 32
+"""Maintenance runs after one change per this many subscriptions."""
 
 
 class Thresholds(NamedTuple):
-    """Maintenance thresholds. The report gives none; these suit domains of tens of values.
+    """Fixed maintenance thresholds. The report gives none; these suit W0.
 
     Attributes
     ----------
@@ -44,6 +41,10 @@ class Thresholds(NamedTuple):
     margin_max: float = 0.1
     benefit_min: float = 10_000.0
     power_min: float = 50_000.0
+
+    def overrides(self) -> messages.Thresholds:
+        """Return them in the tuner's form, which never creates a table below Bmin."""
+        return messages.Thresholds(self.margin_max, self.benefit_min, max(self.power_min, self.benefit_min))
 
 
 THRESHOLDS = Thresholds()
@@ -66,135 +67,79 @@ class MaintenanceLog(NamedTuple):
 
 
 class Dynamic(Clustered):
-    """Clustering that adapts its tables after every change.
+    """Clustering that adapts its tables to the subscriptions and events.
 
     Parameters
     ----------
-    thresholds : Thresholds
+    thresholds : Thresholds, optional
+        By default they follow from the cost model, as in the tuner.
 
     Attributes
     ----------
-    thresholds : Thresholds
-        May be replaced; holds from the next change on.
+    thresholds : Thresholds or None
+        May be replaced; applies from the next round.
+    is_automatic : bool
+        If False, tables change only when `maintain` is called.
+    maintenance : Maintenance
     done : MaintenanceLog
     """
 
-    def __init__(self, thresholds: Thresholds = THRESHOLDS) -> None:
+    def __init__(self, thresholds: Thresholds | None = None) -> None:
         super().__init__(PREFETCHED)
         self.thresholds = thresholds
+        self.is_automatic = True
         self.done = MaintenanceLog([], [], 0)
-        self._schemas = Schemas(self.clusters)
-        self._epoch = 1
-        self._seen = -1
+        self._start()
+
+    def _start(self) -> None:
+        self._schemas = MatcherSums(self.clusters)
+        self.maintenance = Maintenance(MatcherStore(self.clusters), self._schemas, COSTS.constants())
+        self._statistics_epoch, self._change_count = -1, 0
 
     @property
     def candidates(self) -> I4:
         """Return the clusters that no existing table can relieve."""
-        held = self.clusters.held
-        rows = held.clusters[: held.counts[ck.CLUSTERS], ck.CANDIDATE]
-        return np.flatnonzero(rows).astype(np.int32)
+        return np.flatnonzero(self.maintenance.to_repair).astype(np.int32)
 
     def adopt(self, tables: list[tuple[int, ...]]) -> None:
         """Begin with tables; there are no subscriptions yet."""
         for attributes in tables:
             self.clusters.add_table(attributes)
 
+    def maintain(self) -> None:
+        """Run one round of maintenance now."""
+        self._change_count = 0
+        self.maintenance.thresholds = (
+            self.thresholds.overrides() if self.thresholds else messages.Thresholds()
+        )
+        for decision in self.maintenance.maintain():
+            if decision.kind == CREATED:
+                self.done.created.append(attributes_of(decision.ways))
+            elif decision.kind == REMOVED:
+                self.done.removed.append(attributes_of(decision.ways))
+            self.done = self.done._replace(moved=self.done.moved + len(decision.moved))
+
     def _settle(self, numbers: I4) -> None:
-        self._schemas, self._epoch, self._seen = Schemas(self.clusters), 1, -1
+        self._start()
         self.clusters.put(numbers)
-        self._changed(NO_OWNER, NO_OWNER)
+        self._changed(numbers)
 
     def _leaving(self, numbers: I4) -> None:
-        self._schemas.weigh(self._in_candidates(numbers), -1)
+        self._count(numbers, -1)
 
-    def _changed(self, numbers: I4, rows: I4) -> None:
-        held = self.clusters.held
-        if self._seen != self.clusters.statistics.epoch:
-            self._take_statistics()
-            rows = np.arange(self.clusters.held.counts[ck.CLUSTERS], dtype=np.int32)
-        else:
-            self._schemas.weigh(self._in_candidates(numbers), 1)
-            rows = np.unique(np.append(rows, held.cluster[numbers]))
-        self._redistribute(rows)
-        self._remove_tables()
-        self._repair()
+    def _changed(self, inserted: I4) -> None:
+        has_new_statistics = self._statistics_epoch != self.clusters.statistics.epoch
+        if has_new_statistics:
+            self._statistics_epoch = self.clusters.statistics.epoch
+            self.maintenance.reset()
+        self._count(inserted, 1)
+        if self.is_automatic and (has_new_statistics or self._change_count * ROUND_SHARE >= self.store.count):
+            self.maintain()
 
-    def _take_statistics(self) -> None:
-        """Discard state derived from outdated statistics."""
-        held = self.clusters.held
-        self._seen = self.clusters.statistics.epoch
-        self._schemas.clear()
-        held.clusters[:, ck.CANDIDATE] = 0
-        self._epoch += 1
-
-    def _in_candidates(self, numbers: I4) -> I4:
-        held = self.clusters.held
-        found: I4 = numbers[held.clusters[held.cluster[numbers], ck.CANDIDATE] != 0]
-        return found
-
-    def _move(self, numbers: I4) -> I4:
-        """Move subscriptions to their cheapest clusters; return the clusters affected."""
-        held = self.clusters.held
-        left = held.cluster[numbers].copy()
-        self._schemas.weigh(self._in_candidates(numbers), -1)
-        self.clusters.put(numbers)
-        self._schemas.weigh(self._in_candidates(numbers), 1)
-        self.done = self.done._replace(moved=self.done.moved + len(numbers))
-        return np.unique(np.append(left, self.clusters.held.cluster[numbers]))
-
-    def _redistribute(self, rows: I4) -> None:
-        """Phase 1, situation 1, for clusters that have changed; what stays too high becomes a candidate."""
-        while len(rows):
-            held = self.clusters.held
-            is_high = self._schemas.margins(rows) >= self.thresholds.margin_max
-            is_candidate = held.clusters[rows, ck.CANDIDATE] != 0
-            high, relieved = rows[is_high], rows[~is_high & is_candidate]
-            self._schemas.weigh(self.clusters.members(relieved), -1)
-            held.clusters[relieved, ck.CANDIDATE] = 0
-            new = high[held.clusters[high, ck.EPOCH] != self._epoch]
-            held.clusters[new, ck.EPOCH] = self._epoch
-            movers = self._schemas.better_off(self.clusters.members(new))
-            received = self._move(movers) if len(movers) else NO_OWNER
-            held = self.clusters.held
-            still = self._schemas.margins(high) >= self.thresholds.margin_max
-            joined = high[still & (held.clusters[high, ck.CANDIDATE] == 0)]
-            held.clusters[joined, ck.CANDIDATE] = 1
-            self._schemas.weigh(self.clusters.members(joined), 1)
-            rows = received
-
-    def _remove_tables(self) -> None:
-        """Phase 1, situation 2."""
-        clusters = self.clusters
-        for attributes in clusters.tables:
-            table = clusters.name_table(attributes)
-            if clusters.held.population[table] < self.thresholds.benefit_min:
-                numbers = clusters.drop_table(attributes)
-                self.done.removed.append(attributes)
-                self._redistribute(self._move(numbers))
-
-    def _repair(self) -> None:
-        """Phase 2: create tables while one has enough reparation power (situation 3)."""
-        clusters = self.clusters
-        while True:
-            masks, sums = self._schemas.sums()
-            power = sums[:, MOVERS]
-            if not len(masks) or power.max() < max(self.thresholds.power_min, 1.0):
-                return
-            best = int(masks[np.flatnonzero(power == power.max())].min())
-            attributes = clusters.schema_of(best)
-            movers = self._movers_to(clusters.name_table(attributes))
-            assert len(movers) == round(power.max())
-            candidates, held = self.candidates, clusters.held
-            settled = candidates[held.clusters[candidates, ck.EPOCH] == self._epoch]
-            clusters.add_table(attributes)
-            self.done.created.append(attributes)
-            self._epoch += 1
-            rows = self._move(movers)
-            clusters.held.clusters[settled, ck.EPOCH] = self._epoch  # who is better off there is there now
-            self._redistribute(rows)
-
-    def _movers_to(self, table: int) -> I4:
-        return self._schemas.movers_to(table, self.clusters.members(self.candidates))
+    def _count(self, numbers: I4, sign: int) -> None:
+        if len(numbers):
+            self._change_count += len(numbers)
+            self.maintenance.count_changes(numbers.astype(np.int64), sign)
 
 
 def matcher(schema: Schema = EMPTY_SCHEMA) -> ConjunctionMatcher:

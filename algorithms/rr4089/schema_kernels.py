@@ -17,8 +17,9 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     ACCESS,
     BETTER,
     COUNT,
+    NONE,
+    SINGLE,
     ClusterArrays,
-    choose,
     cost_of,
     leave,
     nu_in,
@@ -163,23 +164,35 @@ def movers_to(held: ClusterArrays, table: int, subscriptions: I4, weight: float,
 
 
 @kernel
-def better_off(held: ClusterArrays, subscriptions: I4, weight: float, found: I4) -> int:
-    """Write the subscriptions that have a cheaper access available; return how many."""
-    count = 0
+def best_places(
+    held: ClusterArrays, subscriptions: I4, tables: I4, without: I4, found: tuple[I4, F8]
+) -> None:
+    """Write each subscription's table of least nu, and that nu.
+
+    The choice is among single equalities and `tables`, except ``without[i]`` for subscription i.
+    """
+    heads, pool, _ = held.parts
     for at in range(subscriptions.shape[0]):
         subscription = subscriptions[at]
-        size = held.parts[0][subscription, 1]
-        equalities = take(held, subscription)
-        choice = choose(held, subscription, weight)
-        if choice < 0:
-            cost = held.nu[-1 - choice] * (1.0 + weight * (size - 1))
-        else:
-            cost = nu_in(held, choice) * (1.0 + weight * (size - held.tables[choice, 0]))
+        best, least = NONE, 1.0
+        start = heads[subscription, 0]
+        for part in range(start, start + heads[subscription, 1]):
+            if held.comparison[pool[part]] == EQ:
+                best, least = SINGLE, min(least, held.nu[pool[part]])
+        take(held, subscription)
+        for table in tables:
+            nu = nu_in(held, table)
+            if nu < least * BETTER and table != without[at]:
+                best, least = table, nu
         leave(held, subscription)
-        if equalities and cost < cost_of(held, subscription, weight) * BETTER:
-            found[count] = subscription
-            count += 1
-    return count
+        found[0][at], found[1][at] = best, least
+
+
+@kernel
+def cluster_nu(held: ClusterArrays, first: int, found: F8) -> None:
+    """Write nu of the clusters from `first` on."""
+    for at in range(found.shape[0]):
+        found[at] = nu_of(held, held.clusters[first + at, ACCESS])
 
 
 @kernel

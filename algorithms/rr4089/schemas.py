@@ -45,12 +45,6 @@ class Schemas:
         count = sk.movers_to(self._clusters.held, table, subscriptions, self._clusters.weight, found)
         return found[:count].copy()
 
-    def better_off(self, subscriptions: I4) -> I4:
-        """Return the subscriptions that have a cheaper access available."""
-        found = np.empty(len(subscriptions), np.int32)
-        count = sk.better_off(self._clusters.held, subscriptions, self._clusters.weight, found)
-        return found[:count].copy()
-
     def margins(self, rows: I4) -> F8:
         """Return BM of clusters."""
         found = np.empty(len(rows))

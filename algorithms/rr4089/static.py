@@ -1,16 +1,15 @@
 """Static clustering: choose multi-attribute tables greedily by a cost model (RR-4089 section 3).
 
-Starting from single equalities, it adds the table with the greatest benefit per unit of space until none
-helps or the next does not fit. The report recomputes the best instance for each candidate. We reach the
-same choice by updating running totals for only the subscriptions that move. A candidate's number of
-accesses is estimated, and it has at most four attributes (`schema_kernels`). Later insertions use the best
-existing table.
+The tuner's greedy loop (`tuner.planner.selection`) chooses the tables, here with the report's cost model.
+The report recomputes the best instance for each candidate; we update running totals for the subscriptions
+that move. A candidate's number of accesses is estimated, and it has at most four attributes
+(`schema_kernels`). Later insertions use the best existing table.
 """
 
 from __future__ import annotations
 
 import math
-from typing import Any
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -18,13 +17,15 @@ import numpy.typing as npt
 from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher
 from pubsub_cluster.algorithms.predicate_kernels import EQ
 from pubsub_cluster.algorithms.rr4089.cluster_kernels import ACCESS
+from pubsub_cluster.algorithms.rr4089.clusters import Clusters
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
 from pubsub_cluster.algorithms.rr4089.schema_kernels import GAIN, MOVERS, SAVED
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
-from pubsub_cluster.language.arrays import F8, I4
+from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.tuner.planner.selection import Selection, TableValue
 
 
 class Static(Clustered):
@@ -50,21 +51,10 @@ class Static(Clustered):
         self.steps, self.space = 0, 0.0
 
     def _settle(self, numbers: I4) -> None:
-        clusters = self.clusters
-        clusters.put(numbers)
-        self.space = self._first_space(numbers)
-        self.steps = 0
-        schemas = Schemas(clusters)
-        schemas.weigh(numbers, 1)
-        while self.space < self._space_max and (best := self._best(schemas, numbers)) is not None:
-            attributes, movers, added = best
-            if self.space + added > self._space_max:
-                break
-            schemas.weigh(movers, -1)
-            clusters.add_table(attributes)
-            clusters.put(movers)
-            schemas.weigh(movers, 1)
-            self.space += added
+        self.clusters.put(numbers)
+        search = _Search(self.clusters, numbers, self._costs, self._space_max)
+        search.run(self._first_space(numbers))
+        self.steps, self.space = search.evaluated_count, search.size_bytes
 
     def _first_space(self, numbers: I4) -> float:
         size = self.store.size[numbers]
@@ -76,42 +66,54 @@ class Static(Clustered):
         found: npt.NDArray[np.bool_] = held.clusters[held.cluster[numbers], ACCESS] != 0
         return found
 
-    def _best(self, schemas: Schemas, numbers: I4) -> tuple[tuple[int, ...], I4, float] | None:
-        """Return the schema with most benefit per byte, its movers and the bytes added (section 3.2.2).
 
-        Of two that save space the one of greater benefit is better, then the first in order.
-        """
-        clusters, costs = self.clusters, self._costs
-        masks, sums = schemas.sums()
-        found = [clusters.schema_of(int(mask)) for mask in masks]
-        self.steps += len(found)
-        presence = clusters.statistics.presence
-        price = [costs.table(len(one), math.prod(map(presence, one))) for one in found]
-        benefit = sums[:, GAIN] - np.array(price)
-        added = self._added_bytes(found, sums)
-        live = set(clusters.tables)
-        able = [at for at in range(len(found)) if benefit[at] > 0.0 and found[at] not in live]
-        if not able:
-            return None
-        best = min(able, key=lambda at: (-_value(benefit[at], added[at]), -benefit[at], found[at]))
-        movers = schemas.movers_to(clusters.name_table(found[best]), numbers)
-        assert len(movers) == round(sums[best, MOVERS])
-        return found[best], movers, float(added[best])
+class _Table(NamedTuple):
+    schema: tuple[int, ...]
 
-    def _added_bytes(self, schemas: list[tuple[int, ...]], sums: F8) -> F8:
-        """Return what each table would add: accesses, less references saved."""
-        predicates, costs = self.store.predicates, self._costs
+
+class _Search(Selection[tuple[int, ...], _Table]):
+    """Values candidate tables by the report's cost model (section 3.2.2)."""
+
+    def __init__(self, clusters: Clusters, numbers: I4, costs: Costs, space_max: float) -> None:
+        super().__init__(space_max)
+        self._clusters, self._numbers, self._costs = clusters, numbers, costs
+        self._schemas = Schemas(clusters)
+        predicates = clusters.store.predicates
         is_equal = predicates.comparison[: predicates.bound] == EQ
-        each = np.bincount(predicates.attribute[: predicates.bound][is_equal]).astype(np.float64)
-        most = np.array([math.prod(each[list(one)].tolist()) for one in schemas])
-        accesses = most * -np.expm1(-sums[:, MOVERS] / np.maximum(most, 1.0))
-        added: F8 = costs.table_bytes + costs.access_bytes * accesses - costs.reference_bytes * sums[:, SAVED]
-        return added
+        self._value_counts = np.bincount(predicates.attribute[: predicates.bound][is_equal]).tolist()
+        self._sums: dict[int, list[float]] = {}
 
+    def run(self, initial_bytes: float) -> None:
+        """Add tables until none helps or fits."""
+        self.size_bytes = initial_bytes
+        self._weigh(self._numbers)
+        for schema in sorted(map(self._clusters.schema_of, self._sums)):
+            if (found := self.evaluate(schema)) is not None:
+                self._push(found[0], schema, 0)
+        self._add_all()
 
-def _value(benefit: Any, added: Any) -> float:
-    """Return the benefit per unit of space; infinite where space is saved."""
-    return math.inf if added <= 0.0 else float(benefit / added)
+    def evaluate(self, schema: tuple[int, ...]) -> tuple[TableValue, _Table] | None:
+        """See `Selection`."""
+        sums, costs = self._sums.get(self._clusters.mask_of(schema)), self._costs
+        if sums is None:
+            return None
+        self.evaluated_count += 1
+        price = costs.table(len(schema), math.prod(map(self._clusters.statistics.presence, schema)))
+        keys = math.prod(self._value_counts[attribute] for attribute in schema)
+        accesses = keys * -math.expm1(-sums[MOVERS] / keys)
+        added = costs.table_bytes + costs.access_bytes * accesses - costs.reference_bytes * sums[SAVED]
+        return TableValue(sums[GAIN] - price, added), _Table(schema)
+
+    def _install(self, table: _Table) -> None:
+        movers = self._schemas.movers_to(self._clusters.add_table(table.schema), self._numbers)
+        self._schemas.weigh(movers, -1)
+        self._clusters.put(movers)
+        self._weigh(movers)
+
+    def _weigh(self, numbers: I4) -> None:
+        self._schemas.weigh(numbers, 1)
+        masks, sums = self._schemas.sums()
+        self._sums = dict(zip(masks.tolist(), sums.tolist(), strict=True))
 
 
 def matcher(schema: Schema = EMPTY_SCHEMA) -> ConjunctionMatcher:

@@ -33,17 +33,17 @@ class Statistics:
         self._nu: F8 = np.zeros(0)
         self._known, self._count = 0, 0
         self.sample: F8 | None = None
+        self._presence: list[float] = []
 
     def observe(self, predicates: PredicateIndex, values: F8) -> None:
         """Set the event sample, float64[events, attributes]."""
         self.sample = values
+        self._presence = np.mean(~np.isnan(values), axis=0).tolist()
         self._find_out(predicates)
 
     def presence(self, attribute: int) -> float:
         """Return mu: the probability that an event has an attribute."""
-        if self.sample is None or attribute >= self.sample.shape[1]:
-            return 1.0
-        return float(np.mean(~np.isnan(self.sample[:, attribute])))
+        return self._presence[attribute] if attribute < len(self._presence) else 1.0
 
     def nu(self, predicates: PredicateIndex) -> F8:
         """Return nu of each predicate, float64[at least bound]."""

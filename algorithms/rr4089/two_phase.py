@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from abc import ABC, abstractmethod
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -25,6 +25,24 @@ MATCHES_LEAST = 1 << 12
 PROBED = 4
 
 
+class UsedBytes(NamedTuple):
+    """A matcher's memory without spare capacity.
+
+    Attributes
+    ----------
+    entries : int
+        Per-subscription data that matching reads.
+    directory : int
+        The predicate index, hash tables and cluster headers.
+    updates : int
+        Data that only insertions, deletions and moves read.
+    """
+
+    entries: int
+    directory: int
+    updates: int
+
+
 class TwoPhase(ABC):
     """A `conjunctions.Core` whose subclasses provide the second phase.
 
@@ -33,7 +51,7 @@ class TwoPhase(ABC):
     counters : int64[5]
         `check_kernels`: events, checked, visited, looked up; and constants looked at by the first phase.
     seconds : list of float
-        Of each phase, in all.
+        Total CPU time of each phase.
     """
 
     def __init__(self) -> None:
@@ -73,16 +91,21 @@ class TwoPhase(ABC):
     def bytes_in_all(self) -> int:
         """Bytes of what matching and changes read."""
 
+    @property
+    @abstractmethod
+    def used_bytes(self) -> UsedBytes:
+        """The part of `bytes_in_all` that holds data."""
+
     def match(self, values: F8) -> tuple[I8, I8]:
         """See `conjunctions.Core`."""
         values = np.ascontiguousarray(values)
         rows, owners = [np.zeros(0, np.int64)], [np.zeros(0, np.int64)]
         event = 0
         while event < len(values):
-            began = time.perf_counter()
+            began = time.thread_time()
             first, stops = event, np.empty(len(values) - event + 1, np.int64)
             event = self._first(values, event, stops)
-            between = time.perf_counter()
+            between = time.thread_time()
             done = 0
             while done < event - first:
                 done, count = self._second(stops, done, event - first)
@@ -92,7 +115,7 @@ class TwoPhase(ABC):
                     size = 2 * len(self._out[0])
                     self._out = np.zeros(size, np.int64), np.zeros(size, np.int64)
             self.seconds[0] += between - began
-            self.seconds[1] += time.perf_counter() - between
+            self.seconds[1] += time.thread_time() - between
         return np.concatenate(rows), np.concatenate(owners)
 
     def _first(self, values: F8, event: int, stops: I8) -> int:
@@ -150,7 +173,7 @@ class Clustered(TwoPhase):
         """See `TwoPhase`."""
         numbers = self.clusters.enter(more)
         self.clusters.put(numbers)
-        self._changed(numbers, np.zeros(0, np.int32))
+        self._changed(numbers)
 
     def delete(self, owner: int) -> None:
         """See `conjunctions.Core`."""
@@ -159,12 +182,13 @@ class Clustered(TwoPhase):
     def remove(self, numbers: I4) -> None:
         """Remove conjunctions, all those of their owners."""
         self._leaving(numbers)
-        self._changed(np.zeros(0, np.int32), self.clusters.remove(numbers))
+        self.clusters.remove(numbers)
+        self._changed(np.zeros(0, np.int32))
 
     def observe(self, values: F8) -> None:
         """Update the statistics from an event sample, float64[events, attributes]."""
         self.clusters.observe(values)
-        self._changed(np.zeros(0, np.int32), np.zeros(0, np.int32))
+        self._changed(np.zeros(0, np.int32))
 
     def _settle(self, numbers: I4) -> None:
         """Place the subscriptions of a new catalogue."""
@@ -173,7 +197,7 @@ class Clustered(TwoPhase):
     def _leaving(self, numbers: I4) -> None:
         """Hook called before subscriptions are removed."""
 
-    def _changed(self, numbers: I4, rows: I4) -> None:
+    def _changed(self, inserted: I4) -> None:
         """Hook called after an insertion, a removal or a change of statistics."""
 
     def _second(self, stops: I8, begin: int, end: int) -> tuple[int, int]:
@@ -207,3 +231,12 @@ class Clustered(TwoPhase):
     def bytes_in_all(self) -> int:
         """See `TwoPhase`."""
         return self.bytes + self.clusters.keeping_bytes
+
+    @property
+    def used_bytes(self) -> UsedBytes:
+        """See `TwoPhase`."""
+        store, (entries, directory) = self.store, self.clusters.used_bytes
+        owners = places = 8 * store.count
+        return UsedBytes(
+            entries + owners, directory + store.predicates.bytes, places + store.parts.used_bytes
+        )

@@ -13,15 +13,18 @@ from hypothesis import strategies as st
 from pubsub_cluster.algorithms.conjunctions import brute_force
 from pubsub_cluster.algorithms.rr4089 import check_kernels, reference
 from pubsub_cluster.algorithms.rr4089.clusters import Clusters
-from pubsub_cluster.algorithms.rr4089.cost import Costs
+from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.counting import Counting
 from pubsub_cluster.algorithms.rr4089.counting_kernels import HITS
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
+from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, attributes_of
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.static import Static
 from pubsub_cluster.benchmarks.reproductions.rr4089 import choice, loads
-from pubsub_cluster.benchmarks.workloads.papers import w0
+from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree, w0
+from pubsub_cluster.tuner.planner.clustering import Clustering
+from pubsub_cluster.tuner.planner.dynamic import DynamicClustering
 from tests.support.core_cases import catalogues, check_core, conjunctions_of, rows
 
 CHEAP = Costs(retrieving=0.0, hashing=0.01, per_attribute=0.001)
@@ -115,7 +118,9 @@ def test_schemas_are_weighed(clusters: Clusters) -> None:
     for schema, (gain, movers, saved) in plain.items():
         assert mine[schema] == pytest.approx((gain, movers, saved), rel=1e-6)
         assert len(schemas.movers_to(clusters.name_table(schema), everybody)) == movers
-    assert len(schemas.better_off(everybody)) == 0
+    store = MatcherStore(clusters)
+    if not clusters.weight:
+        assert store.best(everybody).nu == pytest.approx(store.nu_of(everybody))
     schemas.weigh(everybody, -1)
     assert len(schemas.sums()[0]) == 0
 
@@ -202,10 +207,12 @@ def test_dynamic_makes_and_removes_tables() -> None:
     core.insert(loads.part_of(made, 0, 1_999))
     assert not core.clusters.tables and len(core.candidates)
     core.insert(loads.part_of(made, 1_999, 2_001))
+    core.maintain()
     assert core.clusters.tables == core.done.created == [(0, 1)]
     core.remove(np.arange(1_501, dtype=np.int32))
     assert core.clusters.tables == [(0, 1)] and not core.done.removed
     core.remove(np.arange(1_501, 1_502, dtype=np.int32))
+    core.maintain()
     assert not core.clusters.tables and core.done.removed == [(0, 1)]
     events = loads.rows_of(made, 50)
     everything = loads.part_of(made, 1_502, 2_001)
@@ -236,3 +243,39 @@ def test_powers_are_those_of_the_candidates(seed: int) -> None:
         assert {schema: tuple(row) for schema, row in mine.items()} == {
             s: one[1:] for s, one in plain.items()
         }
+
+
+def test_the_matcher_and_the_tuner_create_the_same_tables() -> None:
+    count, attributes, domain = 20_000, 8, 6
+    workload = FixedAndFree("small", count, 1, attributes=attributes, domain=domain, fixed="=", free=2)
+    core = Dynamic()
+    core.build(loads.part_of(workload, 0, count))
+    way = 2 * np.repeat(np.arange(attributes, dtype=np.int32), domain)
+    clustering = Clustering(way, np.full(len(way), 1 / domain), np.ones(attributes))
+    tuner = DynamicClustering(clustering, COSTS.constants())
+    attribute, constant = workload.predicates(0, count)
+    atoms = (attribute * domain + constant - 1).reshape(-1)
+    tuner.insert(3 * np.arange(count + 1), atoms, np.full(count, 3, np.int32))
+    created = [attributes_of(decision.ways) for decision in tuner.maintain()]
+    assert len(created) > 3 and core.done.created == created
+
+
+def test_a_few_deletions_do_not_scan_the_candidate_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+    core = Dynamic()
+    core.build(loads.part_of(w0(3_200), 0, 3_200))
+    scans, sums = [], core._schemas.sums
+    monkeypatch.setattr(core._schemas, "sums", lambda: scans.append(1) or sums())
+    core.remove(np.arange(50, dtype=np.int32))
+    assert not scans
+    core.remove(np.arange(50, 100, dtype=np.int32))
+    assert scans
+
+
+@pytest.mark.parametrize("make", [Counting, Propagation])
+def test_used_bytes_do_not_depend_on_spare_capacity(make: type[Counting | Propagation]) -> None:
+    built, grown = make(), make()
+    built.build(loads.part_of(w0(3_000), 0, 3_000))
+    grown.insert(loads.part_of(w0(3_000), 0, 3_000))
+    assert built.bytes_in_all != grown.bytes_in_all
+    assert built.used_bytes.entries == grown.used_bytes.entries > 3_000 * 5 * 4
+    assert built.used_bytes.updates == grown.used_bytes.updates

@@ -166,6 +166,10 @@ class Clustering:
         marked = np.append(clusters, False)  # FREE picks the last
         return np.flatnonzero(marked[self.cluster[: self.number_count]])
 
+    def schema_of(self, numbers: I8) -> I4:
+        """Return each subscription's current schema."""
+        return self.cluster_schema[self.cluster[numbers]]
+
     def nu_of(self, numbers: I8) -> F8:
         """Return the probability of each one's present access predicate."""
         return self.cluster_nu[self.cluster[numbers]]

@@ -13,13 +13,14 @@ Where the report is silent, the candidate that saves most is created, and only i
 a move needs a strictly lower nu; and slots are never removed. Redistribution terminates because each
 subscription moves directly to its best place, so a cluster is visited once per set of tables and statistics.
 
-This module only makes and explains decisions; it builds no layouts.
+This module only makes and explains decisions; it builds no layouts. `Maintenance` is the algorithm. The tuner
+runs it as `DynamicClustering`, and the report's matcher (`algorithms.rr4089.dynamic`) on its own clusters.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 import numpy as np
 
@@ -27,6 +28,7 @@ from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.messages import Thresholds
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
+from pubsub_cluster.tuner.planner.cluster_store import CandidateSums, ClusterStore
 from pubsub_cluster.tuner.planner.clustering import BETTER, Clustering, Placements
 from pubsub_cluster.tuner.planner.reparation import Reparation
 from pubsub_cluster.tuner.planner.thresholds import EXCESS_SHARE, KEEP_SHARE, TablePrices
@@ -38,7 +40,8 @@ SAMPLE_PER_TABLE = 1_024
 CHANGE_SHARE = 8
 """That estimate is refreshed once one in this many subscriptions has changed."""
 
-_NONE = np.zeros(0, np.int32)
+Store = TypeVar("Store", bound=ClusterStore)
+Sums = TypeVar("Sums", bound=CandidateSums)
 
 
 @dataclass(frozen=True)
@@ -78,33 +81,36 @@ class Decision:
         }
 
 
-class DynamicClustering:
-    """Maintains a `Clustering` with the dynamic algorithm.
+class Maintenance(Generic[Store, Sums]):
+    """Maintains clusters with the dynamic algorithm.
 
     Parameters
     ----------
-    clustering : Clustering
+    clustering : ClusterStore
         May hold subscriptions and tables already.
+    sums : CandidateSums
+        Empty totals over the same subscriptions.
     constants : CostConstants
         Used to derive the thresholds that are not set.
     thresholds : Thresholds
 
     Attributes
     ----------
-    clustering : Clustering
-        To be read; changed through this object only.
+    clustering : ClusterStore
+        Report outside changes to it with `count_changes` and `reset`.
     """
 
     def __init__(
         self,
-        clustering: Clustering,
+        clustering: Store,
+        sums: Sums,
         constants: CostConstants = DEFAULT_CONSTANTS,
         thresholds: Thresholds | None = None,
     ) -> None:
         self.clustering = clustering
         self._prices = TablePrices(constants)
         self._thresholds = thresholds or Thresholds()
-        self._reparation = Reparation(clustering)
+        self._reparation = sums
         self._candidate: Bools = np.zeros(0, bool)
         self._settled: I8 = np.zeros(0, np.int64)
         self._epoch = 1
@@ -120,48 +126,17 @@ class DynamicClustering:
     def thresholds(self, thresholds: Thresholds) -> None:
         self._thresholds = thresholds
 
-    def insert(self, start: I8, atom: I4, size: I4) -> I8:
-        """Add subscriptions; as `Clustering.insert`."""
-        numbers = self.clustering.insert(start, atom, size)
-        self._count(numbers, 1)
-        return numbers
-
-    def remove(self, numbers: I8) -> None:
-        """Take subscriptions out; as `Clustering.remove`."""
-        self._count(numbers, -1)
-        self.clustering.remove(numbers)
-
-    def set_statistics(
-        self, atom_way: I4, atom_nu: F8, present: F8, constants: CostConstants | None = None
-    ) -> None:
-        """Replace the statistics and append any new atoms; subscriptions move only in `maintain`.
-
-        Parameters
-        ----------
-        atom_way, atom_nu, present
-            As of `Clustering`; at least as many as before.
-        constants : CostConstants, optional
-            New measurements.
-        """
-        self.clustering.set_statistics(atom_way, atom_nu, present)
-        if constants is not None:
-            self._prices = TablePrices(constants)
+    def reset(self) -> None:
+        """Discard everything derived from the previous statistics."""
         self._reparation.clear()
         self._candidate[:] = False
         self._epoch += 1
         self._lost.clear()
 
-    def add_atoms(self, atom_way: I4, atom_nu: F8, present: F8) -> None:
-        """Append atoms, keeping the statistics of existing ones; parameters as for `set_statistics`."""
-        self.clustering.add_atoms(atom_way, atom_nu, present)
-        if self._reparation.is_outgrown():
-            self._reparation.clear()
-            self._candidate[:] = False
-
     def maintain(self) -> list[Decision]:
         """Run both phases; return what was decided, in order."""
         clustering = self.clustering
-        decisions = self._redistribute(self.in_excess())
+        decisions = self.redistribute(self.in_excess())
         while (losing := self._table_to_remove()) is not None:
             table, figures = losing
             numbers = clustering.drop_table(table)
@@ -170,7 +145,7 @@ class DynamicClustering:
             decisions.append(Decision(REMOVED, clustering.ways(table), figures, *moved))
             received = np.zeros(len(clustering.cluster_count), bool)
             received[moved[2]] = True
-            decisions += self._redistribute(self.in_excess() & received)
+            decisions += self.redistribute(self.in_excess() & received)
         self._update_candidates()
         while (wanted := self._table_to_create()) is not None:
             decisions.append(self._create(*wanted))
@@ -196,17 +171,13 @@ class DynamicClustering:
         margin = self.margin()
         return np.asarray((margin > 0.0) & (margin >= self.margin_max()[clustering.cluster_schema]))
 
-    def power(self, schema: int) -> int:
-        """Return RP of a candidate table for the clusters to be repaired."""
-        return int(self._reparation.power[schema]) if schema < len(self._reparation.power) else 0
-
     @property
     def to_repair(self) -> Bools:
         """Clusters that no existing table can relieve (bool[C])."""
         self._grow_columns()
         return self._candidate.copy()
 
-    def _redistribute(self, excess: Bools) -> list[Decision]:
+    def redistribute(self, excess: Bools) -> list[Decision]:
         """Move these clusters' subscriptions to their best places, cascading to overfull receivers."""
         clustering = self.clustering
         all_moved = []
@@ -240,27 +211,27 @@ class DynamicClustering:
         """Move subscriptions; return them with the clusters that they left and that they are in."""
         clustering = self.clustering
         left = np.unique(clustering.cluster[numbers])
-        self._count(numbers, -1)
+        self.count_changes(numbers, -1)
         clustering.move(numbers, places)
-        self._count(numbers, 1)
+        self.count_changes(numbers, 1)
         return numbers, left, np.unique(clustering.cluster[numbers])
 
-    def _count(self, numbers: I8, sign: int) -> None:
-        """Count added or removed subscriptions and update the reparation powers."""
-        self._grow_columns()
+    def count_changes(self, numbers: I8, sign: int) -> None:
+        """Count subscriptions after their arrival (1) or before their departure (-1)."""
         clustering = self.clustering
-        schema = clustering.cluster_schema[clustering.cluster[numbers]]
-        self._changes += np.bincount(schema, minlength=len(self._changes))
-        mine = numbers[self._candidate[self.clustering.cluster[numbers]]]
+        self._changes = _padded(self._changes, len(clustering.schema_count))
+        self._changes += np.bincount(clustering.schema_of(numbers), minlength=len(self._changes))
+        cluster = clustering.cluster[numbers]
+        known = cluster < len(self._candidate)  # newer clusters are not marked yet
+        mine = numbers[known][self._candidate[cluster[known]]]
         if len(mine):
             self._reparation.add(mine, sign)
 
     def _grow_columns(self) -> None:
-        count = len(self.clustering.cluster_count)
+        count = len(self.clustering.cluster_schema)
         self._candidate = _padded(self._candidate, count)
-        self._settled = np.append(self._settled, np.zeros(count - len(self._settled), np.int64))
-        schema_count = len(self.clustering.schema_count)
-        self._changes = np.append(self._changes, np.zeros(schema_count - len(self._changes), np.int64))
+        self._settled = _padded(self._settled, count)
+        self._changes = _padded(self._changes, len(self.clustering.schema_count))
 
     def _update_candidates(self) -> None:
         """Let clusters in situation 1 be candidates for repair, and no others."""
@@ -287,7 +258,7 @@ class DynamicClustering:
                 b_min = 1.0
             else:
                 loss, nu = margins[table]
-                price = float(self._price(np.array([table]), np.array([nu * benefit]))[0])
+                price = float(self._price(clustering.schema_way[[table]], np.array([nu * benefit]))[0])
                 b_min = KEEP_SHARE * price / max(loss, 1e-300)
                 figures |= {"price": price, "loss_per_subscription": loss}
             share = benefit / b_min if b_min > 0.0 else 1.0
@@ -309,7 +280,7 @@ class DynamicClustering:
             is_stale = np.zeros(len(count), bool)
             is_stale[stale] = True
             numbers = clustering.members(is_stale[clustering.cluster_schema])
-            schema = clustering.cluster_schema[clustering.cluster[numbers]]
+            schema = clustering.schema_of(numbers)
             order = np.argsort(schema.astype(np.int16 if len(count) < 1 << 15 else np.int32), kind="stable")
             ordered = schema[order]
             begin = np.cumsum(np.append(0, np.bincount(ordered, minlength=len(count))[:-1]))
@@ -326,28 +297,19 @@ class DynamicClustering:
             self._changes[stale] = 0
         return {table: self._lost[table] for table in clustering.tables if table in self._lost}
 
-    def _price(self, schemas: I8, nu_sum: F8) -> F8:
-        clustering = self.clustering
-        return np.asarray(
-            self._prices.probing(clustering, clustering.schema_way[schemas]) + self._prices.finding(nu_sum)
-        )
+    def _price(self, ways: I4, nu_sum: F8) -> F8:
+        return np.asarray(self._prices.probing(self.clustering, ways) + self._prices.finding(nu_sum))
 
     def _table_to_create(self) -> tuple[int, dict[str, float]] | None:
         """Return the candidate in situation 3 that saves most, with its figures."""
-        clustering, sums, set_ = self.clustering, self._reparation, self._thresholds
-        could = np.flatnonzero(sums.mover_count > 0)
-        ways = clustering.schema_way[could]
-        size = (ways >= 0).sum(axis=1)
-        is_slot = (size == 0) | ((size == 1) & (ways[:, 0] % 2 == 0))
-        twice = ((ways[:, 1:] >= 0) & (ways[:, 1:] >> 1 == ways[:, :-1] >> 1)).any(axis=1)
-        could = could[~(is_slot | twice | np.isin(could, clustering.tables))]
-        if not len(could):
+        set_ = self._thresholds
+        ways, power, movers, saved, remaining = self._reparation.candidates()
+        if not len(ways):
             return None
-        saved, power, movers = sums.saved[could], sums.power[could], sums.mover_count[could]
-        price = self._price(could, sums.checked[could] - saved)
+        price = self._price(ways, remaining)
         rp_min = price * power / np.maximum(saved, 1e-300)
         if set_.rp_min is not None:
-            rp_min = np.full(len(could), set_.rp_min)
+            rp_min = np.full(len(ways), set_.rp_min)
         enough = (power >= rp_min) & (movers >= (set_.b_min or 1.0))
         if not enough.any():
             return None
@@ -359,7 +321,7 @@ class DynamicClustering:
             "price": float(price[best]),
             "clusters_to_repair": float(self._candidate.sum()),
         }
-        return int(could[best]), figures
+        return self.clustering.schema(tuple(way for way in ways[best].tolist() if way >= 0)), figures
 
     def _create(self, schema: int, figures: dict[str, float]) -> Decision:
         """Make a table and move to it what is better off there, of the clusters to be repaired."""
@@ -377,5 +339,57 @@ class DynamicClustering:
         return Decision(CREATED, clustering.ways(schema), figures, *moved)
 
 
-def _padded(column: Bools, count: int) -> Bools:
-    return np.append(column, np.zeros(count - len(column), bool))
+class DynamicClustering(Maintenance[Clustering, Reparation]):
+    """The dynamic algorithm on the tuner's `Clustering`, which must be changed through this object only."""
+
+    def __init__(
+        self,
+        clustering: Clustering,
+        constants: CostConstants = DEFAULT_CONSTANTS,
+        thresholds: Thresholds | None = None,
+    ) -> None:
+        super().__init__(clustering, Reparation(clustering), constants, thresholds)
+
+    def insert(self, start: I8, atom: I4, size: I4) -> I8:
+        """Add subscriptions; as `Clustering.insert`."""
+        numbers = self.clustering.insert(start, atom, size)
+        self.count_changes(numbers, 1)
+        return numbers
+
+    def remove(self, numbers: I8) -> None:
+        """Take subscriptions out; as `Clustering.remove`."""
+        self.count_changes(numbers, -1)
+        self.clustering.remove(numbers)
+
+    def set_statistics(
+        self, atom_way: I4, atom_nu: F8, present: F8, constants: CostConstants | None = None
+    ) -> None:
+        """Replace the statistics and append any new atoms; subscriptions move only in `maintain`.
+
+        Parameters
+        ----------
+        atom_way, atom_nu, present
+            As of `Clustering`; at least as many as before.
+        constants : CostConstants, optional
+            New measurements.
+        """
+        self.clustering.set_statistics(atom_way, atom_nu, present)
+        if constants is not None:
+            self._prices = TablePrices(constants)
+        self.reset()
+
+    def add_atoms(self, atom_way: I4, atom_nu: F8, present: F8) -> None:
+        """Append atoms, keeping the statistics of existing ones; parameters as for `set_statistics`."""
+        self.clustering.add_atoms(atom_way, atom_nu, present)
+        if self._reparation.is_outgrown():
+            self._reparation.clear()
+            self._candidate[:] = False
+
+    def power(self, schema: int) -> int:
+        """Return RP of a candidate table for the clusters to be repaired."""
+        return int(self._reparation.power[schema]) if schema < len(self._reparation.power) else 0
+
+
+def _padded(column: Any, count: int) -> Any:
+    missing = count - len(column)
+    return np.append(column, np.zeros(missing, column.dtype)) if missing else column

@@ -9,12 +9,12 @@ that needs no space counts as infinite; ties go to the larger benefit. Extension
   taken if it is still the best (or nearly, if GA is large).
 * Tables made redundant by later ones are removed, and the search repeats.
 
-Sizes model the layout's hash areas, cluster headers, residual columns and targets.
+The loop itself is in `selection`. Sizes model the layout's hash areas, cluster headers, residual columns and
+targets.
 """
 
 from __future__ import annotations
 
-import heapq
 import itertools
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -35,6 +35,7 @@ from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstant
 from pubsub_cluster.tuner.model.slices import choose_slices
 from pubsub_cluster.tuner.planner.assignment import SAMPLE_CLAUSES, ClauseSample, model_table, sample_clauses
 from pubsub_cluster.tuner.planner.cost import Fit, TableModel, checking_of, fit_table, schema_rows, table_cost
+from pubsub_cluster.tuner.planner.selection import Selection, TableValue
 
 GROUPS_MAX = 1_000
 """GA is taken whole up to this many sets of ways."""
@@ -42,13 +43,6 @@ GROUPS_MAX = 1_000
 NEARLY = 0.9
 """Where GA is large, a table is added when its value is at least this share of what any other may have."""
 
-LOOKS_MAX = 12
-"""If GA is large, the best of this many re-evaluations is added; many candidates are alike."""
-
-EVALUATIONS_MAX = 10_000
-"""Tables that are valued where GA is large; the queue is in order, so its rest is worth little."""
-
-TABLES_MAX = 1_024
 ROUNDS_MAX = 3
 SPACE_WEIGHT = 0.5
 """Weight of space (beta) in the number of slices where space is bounded."""
@@ -73,20 +67,6 @@ class ChosenTable(NamedTuple):
     model: TableModel
     fit: Fit
     cost: F8
-
-
-class TableValue(NamedTuple):
-    """Benefit (nanoseconds per event) and added bytes of a table."""
-
-    benefit: float
-    added_bytes: float
-
-    @property
-    def per_space(self) -> float:
-        """Benefit per byte: 0 without benefit, infinite if no space is added (RR-4089, section 3.2.2)."""
-        if self.benefit <= 0.0:
-            return 0.0
-        return np.inf if self.added_bytes <= 0.0 else self.benefit / self.added_bytes
 
 
 def all_groups(can: Bools, count_max: int, size_max: int) -> list[tuple[int, ...]] | None:
@@ -161,7 +141,7 @@ def choose_configuration(
     return Configuration(tuple(sorted(c.schema for c in search.chosen)), kept)
 
 
-class Search:
+class Search(Selection[TableSchema, ChosenTable]):
     """The greedy loop on one sample.
 
     Parameters
@@ -183,17 +163,11 @@ class Search:
 
     def __init__(self, sampled: ClauseSample, constants: CostConstants, max_bytes: int | None = None) -> None:
         self._sampled, self._constants = sampled, constants
-        self._max_bytes = np.inf if max_bytes is None else float(max_bytes)
+        super().__init__(np.inf if max_bytes is None else float(max_bytes))
         self._block, self._weight = sampled.block, sampled.weight
         self._can = (self._block.nu > 0).astype(np.float32)
         self._way_of = {row: way for way, row in sampled.row_of.items()}
-        self._queue: list[tuple[float, float, int, int, TableSchema]] = []
         self._seen: set[TableSchema] = set()
-        self._number = itertools.count()
-        self._nearly = 1.0
-        self._taken: set[TableSchema] = set()
-        self.evaluated_count = 0
-        self.chosen: list[ChosenTable] = []
         self._place()
 
     @property
@@ -363,57 +337,10 @@ class Search:
         if schema is not None and (found := self.evaluate(schema)) is not None:
             self._push(found[0], schema, len(self.chosen))
 
-    def _push(self, value: TableValue, schema: TableSchema, stamp: int) -> None:
-        """Queue a schema; `stamp`: how many tables there were when it was valued, -1 for an estimate."""
-        if value.benefit > 0.0:
-            item = (-value.per_space, -value.benefit, next(self._number), stamp, schema)
-            heapq.heappush(self._queue, item)
-
-    def _add_all(self) -> int:
-        """Add the best table until none is left; return how many were added."""
-        added = looked_at = 0
-        best: tuple[float, float, TableSchema] | None = None
-        while self._queue and len(self.chosen) < TABLES_MAX:
-            if self._nearly < 1.0 and self.evaluated_count >= EVALUATIONS_MAX:
-                break
-            _, _, _, stamp, schema = heapq.heappop(self._queue)
-            if schema in self._taken or (found := self.evaluate(schema)) is None:
-                continue
-            value, table = found
-            if stamp < len(self.chosen) and not self._is_first(value):
-                self._push(value, schema, len(self.chosen))
-                best = max(best or (0.0, 0.0, schema), (value.per_space, value.benefit, schema))
-                looked_at += 1
-                if self._nearly == 1.0 or looked_at < LOOKS_MAX or best[0] <= 0.0:
-                    continue
-                renewed = self.evaluate(best[2])
-                if renewed is None:
-                    continue
-                value, table = renewed
-            if self._add(value, table):
-                added, looked_at, best = added + 1, 0, None
-        return added
-
-    def _add(self, value: TableValue, table: ChosenTable) -> bool:
-        """Add a table if it has a benefit and fits."""
-        self._taken.add(table.schema)
-        if value.benefit <= 0.0 or self.size_bytes + value.added_bytes > self._max_bytes:
-            return False
+    def _install(self, table: ChosenTable) -> None:
         self._move(len(self.chosen), table)
-        self.chosen.append(table)
-        self.size_bytes += value.added_bytes
         if self._nearly < 1.0:
             self._offer_extensions(schema_rows(table.schema), table.fit.column, table.fit.nu)
-        return True
-
-    def _is_first(self, value: TableValue) -> bool:
-        """Return whether a value is as good as any that the queue may still hold."""
-        if value.benefit <= 0.0 or not self._queue:
-            return value.benefit > 0.0
-        per_space, benefit = -self._queue[0][0], -self._queue[0][1]
-        if value.per_space == per_space:
-            return value.benefit >= self._nearly * benefit
-        return value.per_space > self._nearly * per_space
 
     def _take_out(self) -> int:
         """Take out tables that cost more than they save beside the others; return how many."""

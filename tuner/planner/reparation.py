@@ -18,6 +18,7 @@ import numpy as np
 from pubsub_cluster.language.arrays import F8, I4, I8
 from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.model.configuration import SCHEMA_ATTRIBUTES_MAX
+from pubsub_cluster.tuner.planner.cluster_store import Candidates
 from pubsub_cluster.tuner.planner.clustering import BETTER, Clustering
 
 SUBSETS_MAX = 64
@@ -96,6 +97,20 @@ class Reparation:
             numbers = numbers[mixed(numbers, _SAMPLE_SALT) % np.uint64(self._step) == 0]
         for first in range(0, len(numbers), BLOCK):
             self._add_block(numbers[first : first + BLOCK], sign * self._step)
+
+    def candidates(self) -> Candidates:
+        """Return the sums of the schemas that could become tables."""
+        clustering = self._clustering
+        could = np.flatnonzero(self.mover_count > 0)
+        ways = clustering.schema_way[could]
+        size = (ways >= 0).sum(axis=1)
+        is_slot = (size == 0) | ((size == 1) & (ways[:, 0] % 2 == 0))
+        twice = ((ways[:, 1:] >= 0) & (ways[:, 1:] >> 1 == ways[:, :-1] >> 1)).any(axis=1)
+        could = could[~(is_slot | twice | np.isin(could, clustering.tables))]
+        ways, saved = clustering.schema_way[could], self.saved[could]
+        return Candidates(
+            ways, self.power[could], self.mover_count[could], saved, self.checked[could] - saved
+        )
 
     def _add_block(self, numbers: I8, weight: int) -> None:
         clustering = self._clustering

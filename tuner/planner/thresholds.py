@@ -15,7 +15,7 @@ import numpy as np
 
 from pubsub_cluster.language.arrays import F8, I4
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.planner.clustering import Clustering
+from pubsub_cluster.tuner.planner.cluster_store import ClusterStore
 
 EXCESS_SHARE = 0.1
 """Fraction of a table's price used for BMmax: a new table draws from about ten tables and slots."""
@@ -38,12 +38,12 @@ class TablePrices:
     def __init__(self, constants: CostConstants = DEFAULT_CONSTANTS) -> None:
         self._constants = constants
 
-    def probing(self, clustering: Clustering, ways: I4) -> F8:
+    def probing(self, clustering: ClusterStore, ways: I4) -> F8:
         """Return the price of tables before anything is found in them.
 
         Parameters
         ----------
-        clustering : Clustering
+        clustering : ClusterStore
             Of whose statistics.
         ways : int32[S, k]
             Of each schema, -1 where there is none.
@@ -64,7 +64,7 @@ class TablePrices:
         """
         return np.asarray(self._constants.cluster_ns / self._constants.entry_ns * np.minimum(nu_sum, 1.0))
 
-    def next_table(self, clustering: Clustering, ways: I4) -> F8:
+    def next_table(self, clustering: ClusterStore, ways: I4) -> F8:
         """Return the price of a table with one attribute more than each of these schemas, always present."""
         constants = self._constants
         probe_ns = constants.probe_ns + constants.probe_attribute_ns * ((ways >= 0).sum(axis=1) + 1)

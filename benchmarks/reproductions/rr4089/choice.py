@@ -13,6 +13,7 @@ from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
+from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, MatcherSums
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.schema_kernels import GAIN, MOVERS
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
@@ -25,7 +26,10 @@ from pubsub_cluster.benchmarks.reproductions.rr4089.example import small_catalog
 from pubsub_cluster.benchmarks.workloads.drift import drift_schema
 from pubsub_cluster.benchmarks.workloads.mixed import ads
 from pubsub_cluster.benchmarks.workloads.papers import w0
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.tuner.model.configuration import Bools
+from pubsub_cluster.tuner.planner.clustering import Placements
+from pubsub_cluster.tuner.planner.dynamic import Decision, Maintenance
 
 NEVER = COSTS._replace(hashing=1e300)
 """Costs at which no table pays."""
@@ -192,21 +196,23 @@ def metrics(size: int) -> Verdict:
     return decided("RR-48", is_near, f"errors of B and BM: {'; '.join(worst)}", "an error is larger")
 
 
-class Recorder(Dynamic):
+class Recorder(Maintenance[MatcherStore, MatcherSums]):
     """Counts how often one redistribution moves each subscription."""
 
-    calls, most, _noted = 0, 0, np.zeros(0, np.int32)
+    calls, most = 0, 0
+    _noted: I8 = np.zeros(0, np.int64)
 
-    def _move(self, numbers: I4) -> I4:
+    def _move(self, numbers: I8, places: Placements) -> tuple[I8, I4, I4]:
         self._noted = np.append(self._noted, numbers)
-        return super()._move(numbers)
+        return super()._move(numbers, places)
 
-    def _redistribute(self, rows: I4) -> None:
-        self._noted = np.zeros(0, np.int32)
-        super()._redistribute(rows)
+    def redistribute(self, excess: Bools) -> list[Decision]:
+        """See `Maintenance`."""
+        self._noted = np.zeros(0, np.int64)
+        decisions = super().redistribute(excess)
         self.calls += 1
-        if len(self._noted):
-            self.most = max(self.most, int(np.unique(self._noted, return_counts=True)[1].max()))
+        self.most = max(self.most, int(np.bincount(self._noted).max(initial=0)))
+        return decisions
 
 
 def redistribution(rounds: int) -> Verdict:
@@ -215,12 +221,14 @@ def redistribution(rounds: int) -> Verdict:
     calls = most = moved = 0
     for seed in range(rounds):
         made = w0_like(seed)
-        core = Recorder(Thresholds(10.0 ** -random.integers(0, 3), 10.0, float(random.integers(1, 300))))
+        core = Dynamic(Thresholds(10.0 ** -random.integers(0, 3), 10.0, float(random.integers(1, 300))))
+        core.maintenance = recorder = Recorder(MatcherStore(core.clusters), MatcherSums(core.clusters))
         for begin in range(0, 1_500, 300):
             core.insert(loads.part_of(made, begin, begin + 300))
             skewed = np.floor(random.random((200, made.attributes)) ** random.uniform(1, 4) * made.domain) + 1
             core.observe(skewed)
-        calls, most, moved = calls + core.calls, max(most, core.most), moved + core.done.moved
+        calls, most, moved = calls + recorder.calls, max(most, recorder.most), moved + core.done.moved
+    assert most, "redistribution never moved a subscription"
     return decided(
         "RR-49", most <= 1, f"{calls:,} calls, {moved:,} moves, at most {most} of one", "it moves more"
     )
@@ -239,10 +247,10 @@ def moves(size: int) -> tuple[Verdict, list[tuple[int, float]]]:
         count = int(size * share)
         loads.load(core, w0(size), 0, count)
         core.clusters.add_table((0, 1))
-        core.thresholds = Thresholds(0.0, 0.0, math.inf)
-        began = time.perf_counter()
-        core._redistribute(np.arange(core.clusters.held.counts[ck.CLUSTERS], dtype=np.int32))
-        found.append((core.done.moved, time.perf_counter() - began))
+        everything = core.maintenance.margin() > 0.0
+        began = time.thread_time()
+        (decision,) = core.maintenance.redistribute(everything)
+        found.append((len(decision.moved), time.thread_time() - began))
     linear = straight_line([one[0] for one in found], [one[1] for one in found])[2]
     each = found[-1][1] / max(found[-1][0], 1)
     ours = f"R^2 = {linear:.3f} over {found[0][0]:,} to {found[-1][0]:,} moves, {loads.us(each)} each"
@@ -259,7 +267,9 @@ def thresholds(size: int) -> Verdict:
             core.insert(loads.part_of(made, begin, min(begin + loads.LOADED_AT_ONCE, size)))
         return core
 
-    margins = [0.001, 0.01, 0.1, 1.0, 100.0]
+    # The sweep must pass the largest margin of any cluster, or BMmax never takes effect.
+    largest_margin = float(loaded(CLOSED).maintenance.margin().max())
+    margins = [round(share * largest_margin, 3) for share in (0.001, 0.1, 0.9, 0.99, 1.1)]
     candidates = [tables_wanted(loaded(Thresholds(one, 0.0, math.inf))) for one in margins]
     powers = [size / 200, size / 60, size / 10, size / 3, 2.0 * size]
     created = [len(loaded(Thresholds(0.001, 0.0, one)).done.created) for one in powers]
@@ -267,12 +277,12 @@ def thresholds(size: int) -> Verdict:
     removed = []
     for least in leasts:
         core = loaded(Thresholds(0.001, 0.0, size / 60))
-        core.thresholds = core.thresholds._replace(benefit_min=least, power_min=math.inf)
+        core.thresholds = Thresholds(0.001, least, math.inf)
         core.remove(np.arange(0, size // 2, dtype=np.int32))
         removed.append(len(core.done.removed))
     core = loaded(Thresholds(1e6, 0.0, 1.0))
     clusters = core.clusters.held.clusters[: core.clusters.held.counts[ck.CLUSTERS]]
-    is_left_alone = not clusters[:, [ck.EPOCH, ck.CANDIDATE]].any() and core.done.moved == 0
+    is_left_alone = not len(core.candidates) and core.done.moved == 0
     largest = int(clusters[:, ck.COUNT].max())
     orders = [
         all(a >= b for a, b in itertools.pairwise(candidates)) and candidates[0] > candidates[-1],
