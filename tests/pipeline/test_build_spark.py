@@ -221,3 +221,11 @@ def test_dialects_in_exports_lines_and_tables(spark: SparkSession, tmp_path: Pat
     result = CliRunner().invoke(pipeline, ["build", *arguments], catch_exceptions=False)
     assert result.exit_code == 0 and "skipped the disabled rule" in result.stderr, result.stderr
     assert list(map(len, found_in(open_folder(tmp_path / "layout"))))[:5] == [1, 1, 1, 1, 0]
+
+
+def test_prepare_keeps_filters_as_written() -> None:
+    from pubsub_cluster.pipeline.prepare.subscriptions import FILE, ROW, SubscriptionPreparer
+
+    batch = pa.record_batch({"expr": ["[a]  <> 1"], "dialect": ["sql"], FILE: ["f"], ROW: [1]})
+    (stored,) = SubscriptionPreparer(EMPTY_SCHEMA).rows(batch)["expr"].to_pylist()
+    assert json.loads(stored) == {"dialect": "sql", "filter": "[a]  <> 1"}
