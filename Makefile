@@ -13,6 +13,7 @@
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
 #   make matchers             only the tests of the papers' matchers and experiments
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
+#   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
@@ -96,6 +97,10 @@ MINUTES ?= 2
 fuzz: $(VENV)/.installed-dev
 	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.support.input_fuzz $(addprefix --inputs=,$(INPUTS)) $(addprefix --seed=,$(SEED))
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
+
+.PHONY: http-faults
+http-faults: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.faults.http_kills $(addprefix --kills=,$(HTTP_KILLS))
 
 durable-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/durable.py --kills $(or $(KILLS),$(DURABLE_KILLS))

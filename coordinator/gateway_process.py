@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib.util
 import ipaddress
 import logging
+import os
 import socket
 import subprocess
 import threading
@@ -22,6 +23,7 @@ from pubsub_cluster.system.log_setup import event
 
 BACKLOG = 2_048
 POLL_S = 0.1
+LOAD_S_MAX = 90.0
 START_INTERVAL_S_MIN = 2.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -45,8 +47,17 @@ class GatewayProcess:
         url = f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
         self.status: dict[str, Any] = {"url": url, "pid": None, "restarts": 0}
         self._stopping = threading.Event()
+        self._has_loaded = False
+        self._first_attempt = threading.Event()
         self._thread = threading.Thread(target=self._supervise, name="gateway", daemon=True)
         self._thread.start()
+        self._first_attempt.wait(LOAD_S_MAX)
+        if not self._has_loaded:
+            self.close()
+            raise StartError(
+                "the HTTP gateway did not start",
+                remedy="The log has the reason; `pip install '.[http]'` installs the packages that it needs.",
+            )
 
     def close(self) -> None:
         """Stop the gateway and free the port."""
@@ -62,6 +73,7 @@ class GatewayProcess:
             except OSError as error:
                 outcome = f"could not be started ({error})"
             self.status["pid"] = None
+            self._first_attempt.set()
             if not self._stopping.wait(max(POLL_S, next_start_s - time.monotonic())):
                 log.warning(
                     "the gateway %s; restarting it", outcome, extra=event("restarting", child="gateway")
@@ -75,13 +87,19 @@ class GatewayProcess:
                 GATEWAY_MODULE, [*self._arguments, f"--socket-fd={descriptor}"], low_priority=False
             ),
             stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
             pass_fds=[descriptor],
             env=child_environment(),
             process_group=0,
         )
         self.status["pid"] = process.pid
-        while process.poll() is None and not self._stopping.wait(POLL_S):
-            pass
+        assert process.stdout is not None
+        with process.stdout as pipe:
+            os.set_blocking(pipe.fileno(), False)
+            while process.poll() is None and not self._stopping.wait(POLL_S):
+                if pipe.read():
+                    self._has_loaded = True
+                    self._first_attempt.set()
         process.terminate()
         try:
             return process.wait(STOP_GRACE_S)

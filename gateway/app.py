@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from fastapi import FastAPI
+from fastapi import Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.responses import FileResponse
 from fastapi.staticfiles import StaticFiles
@@ -22,6 +22,7 @@ from pubsub_cluster.gateway.console.routes import router as console_router
 from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
+from pubsub_cluster.language.errors import CallerError
 
 STATIC_DIR = Path(__file__).parent / "console" / "static"
 _PROBLEM = {
@@ -49,6 +50,7 @@ def create_app(data_dir: Path) -> FastAPI:
         docs_url=None,  # both viewers load scripts from a CDN
         redoc_url=None,
         redirect_slashes=False,
+        dependencies=[Depends(_check_query)],
         lifespan=_lifespan,
         responses={"4XX": _PROBLEM, "5XX": _PROBLEM},
         generate_unique_id_function=lambda route: route.name,
@@ -66,6 +68,14 @@ def create_app(data_dir: Path) -> FastAPI:
     app.add_api_route("/", _index, name="index", include_in_schema=False)
     app.mount(STATIC_PATH, StaticFiles(directory=STATIC_DIR), name="static")
     return app
+
+
+async def _check_query(request: Request) -> None:
+    """Refuse unknown parameters: ignoring a misspelt ``durable`` would lose notifications."""
+    if request.scope["query_string"] and request.scope["path"].startswith("/v1/"):
+        known = [parameter.alias for parameter in request.scope["route"].dependant.query_params]
+        if unknown := sorted(request.query_params.keys() - known):
+            raise CallerError("unknown query parameters", seen=unknown, limit=known or "none")
 
 
 async def _index() -> FileResponse:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import argparse
 import gc
+import os
+import resource
 import socket
 import sys
 import warnings
@@ -50,6 +52,7 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
         ssl_keyfile=key,
     )
     gc.freeze()
+    os.write(sys.stdout.fileno(), b"\n")  # tells the parent that the application has loaded
     Server(config).run([listener])
 
 
@@ -66,6 +69,8 @@ def main() -> None:
     configure_logging("gateway")
     warnings.simplefilter("ignore", PubSubWarning)  # the responses carry them
     disable_created_metrics()  # type: ignore[no-untyped-call]
+    _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     serve(options.data, socket.socket(fileno=options.socket_fd), options.cert, options.key)
 

@@ -12,10 +12,11 @@ from fastapi import APIRouter, Request, Response
 from pydantic import Field
 
 from pubsub_cluster.client.changes import expression_json
-from pubsub_cluster.gateway.api.models import Expression, RequestBody
+from pubsub_cluster.gateway.api.models import Dialect, Expression, RequestBody
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.responses import json_response
+from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.errors import BusyError, CallerError, EventError
 from pubsub_cluster.language.limits import Limits, check_limit
 from pubsub_cluster.language.reference.explain import explain as explain_expression
@@ -33,6 +34,7 @@ class PreviewRequest(RequestBody):
     """An expression to try."""
 
     expr: Expression
+    dialect: Dialect = None
     events: list[dict[str, Any]] | None = Field(None, description="By default, recently published events.")
     examples: int = Field(3, ge=0, le=100)
 
@@ -43,6 +45,7 @@ class ExplainRequest(RequestBody):
     event: dict[str, Any]
     id: str | None = None
     expr: Expression | None = None
+    dialect: Dialect = None
 
 
 @router.post("/preview", response_model=dict[str, Any])
@@ -50,7 +53,10 @@ async def preview(request: Request, caller: CurrentCaller, body: PreviewRequest)
     """Report an expression's warnings, match rate and cost, without subscribing."""
     async with evaluation_turn(request):
         found = await caller.client.preview(
-            body.expr, body.events, examples=body.examples, time_limit_s=TIME_LIMIT_S
+            in_dialect(body.expr, body.dialect),
+            body.events,
+            examples=body.examples,
+            time_limit_s=TIME_LIMIT_S,
         )
     return json_response(found.to_json())
 
@@ -60,7 +66,7 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
     """Show why an event satisfies an expression or not, as a tree. The event is not published."""
     if (body.id is None) == (body.expr is None):
         raise CallerError("give exactly one of `id` and `expr`")
-    written, about = body.expr, {}
+    written, about = in_dialect(body.expr, body.dialect), {}
     if body.id is not None:
         found, now_us = await describe(caller.client, body.id), time.time_ns() // 1_000
         written, start, end = found["expr"], found["valid_from"], found["valid_until"]

@@ -15,12 +15,20 @@ import msgspec
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, Subscription
 from pubsub_cluster.gateway.http.responses import problem_of
-from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError, error_from_dict
+from pubsub_cluster.language.errors import (
+    CallerError,
+    DuplicateIdError,
+    ForbiddenError,
+    PubSubError,
+    UnknownIdError,
+    error_from_dict,
+)
 from pubsub_cluster.language.limits import check_limit
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.subscription_lines import read_item
 
+ATTEMPTS_MAX = 3
 REPORTED_MAX = 1_000
 _CLEARED = dict.fromkeys(("valid_from", "valid_until", "metadata"))
 
@@ -29,28 +37,38 @@ async def store(
     client: AsyncClient, items: Sequence[dict[str, Any]], replaceable: Set[str], retained: int = 0
 ) -> list[tuple[Subscription | PubSubError, bool]]:
     """Create items, or replace those with a `replaceable` id; return each result and whether it existed."""
-    results = [(made, False) for made in await client.subscribe_many(items, retained=retained)]
-    existing = [
-        at
-        for at, (made, _) in enumerate(results)
-        if isinstance(made, DuplicateIdError) and items[at]["id"] in replaceable
-    ]
-    updates = {}
-    for at, old in zip(existing, await client.describe_many(items[at]["id"] for at in existing), strict=True):
-        item = _CLEARED | items[at]
-        if isinstance(old, PubSubError):
-            results[at] = old, True
-        elif item.pop("owner", None) not in (None, old["owner"]):
-            remedy = "An owner cannot be changed: delete the subscription first."
-            results[at] = (
-                DuplicateIdError("this id has another owner", seen=old["owner"], remedy=remedy),
-                True,
-            )
-        else:
-            updates[at] = item
-    for at, made in zip(updates, await client.update_many(updates.values()), strict=True):
-        results[at] = made, True
-    return results
+    results: dict[int, tuple[Subscription | PubSubError, bool]] = {}
+    ids = {
+        at: id for at, item in enumerate(items) if isinstance(id := item.get("id"), str) and id in replaceable
+    }
+    pending = list(range(len(items)))
+    for _ in range(ATTEMPTS_MAX):
+        named = [at for at in pending if at in ids]
+        found = dict(zip(named, await client.describe_many(ids[at] for at in named), strict=True))
+        new, updates = {}, {}
+        for at in pending:
+            if isinstance(old := found.get(at), ForbiddenError):
+                results[at] = old, True
+            elif not isinstance(old, dict):
+                new[at] = items[at]
+            elif items[at].get("owner") in (None, old["owner"]):
+                updates[at] = _CLEARED | {name: value for name, value in items[at].items() if name != "owner"}
+            else:
+                remedy = "An owner cannot be changed: delete the subscription first."
+                results[at] = (
+                    DuplicateIdError("this id has another owner", seen=old["owner"], remedy=remedy),
+                    True,
+                )
+        made = await client.subscribe_many(new.values(), retained=retained)
+        made += await client.update_many(updates.values())
+        pending = []
+        for at, result in zip([*new, *updates], made, strict=True):
+            results[at] = result, at in updates
+            if at in ids and isinstance(result, DuplicateIdError | UnknownIdError):
+                pending.append(at)  # created or removed since it was looked up
+        if not pending:
+            break
+    return [results[at] for at in range(len(items))]
 
 
 @dataclass
@@ -62,6 +80,11 @@ class LoadReport:
     refused: int = 0
     errors: list[dict[str, Any]] = field(default_factory=list)
     warnings: list[dict[str, Any]] = field(default_factory=list)
+
+    def skip(self, reason: str) -> None:
+        """Note an exported rule that is left out."""
+        if len(self.warnings) < REPORTED_MAX:
+            self.warnings.append({"code": "skipped", "message": reason})
 
     def add(self, index: int, result: Subscription | PubSubError, existed: bool = False) -> None:
         """Count one item."""
@@ -77,7 +100,7 @@ class LoadReport:
 
 
 async def load_body(
-    client: AsyncClient, body: bytes, owner: str | None, replace: bool, seed: str | None
+    client: AsyncClient, body: bytes, owner: str | None, dialect: str | None, replace: bool, seed: str | None
 ) -> LoadReport:
     """Load the items of a body, a few thousand at a time; raise the first error if none is valid.
 
@@ -93,7 +116,7 @@ async def load_body(
                 check_limit(
                     "batch_size_bytes_max", len(document), size_bytes_max, "bytes in an item", "Split it."
                 )
-                item = read_item(document, owner, as_it_is=True)
+                item = read_item(document, owner, as_it_is=True, dialect=dialect, on_skip=report.skip)
             except PubSubError as error:
                 report.add(index, error)
                 continue

@@ -6,9 +6,12 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from pubsub_cluster.language.dialects import DIALECTS
+
 Expression = Annotated[
     str | dict[str, Any], Field(description="Text or JSON form.", examples=["price > 100"])
 ]
+Dialect = Annotated[str | None, Field(description=f"The language of `expr`: {', '.join(DIALECTS)}.")]
 Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
 
 
@@ -23,7 +26,7 @@ class SubscriptionItem(RequestBody):
 
     id: str | None = None
     expr: Expression
-    dialect: str | None = Field(None, description="The language of `expr`, if it is not the native one.")
+    dialect: Dialect = None
     owner: str | None = Field(None, description="Who is notified.")
     valid_from: Time = None
     valid_until: Time = None

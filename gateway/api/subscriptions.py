@@ -13,6 +13,7 @@ from pubsub_cluster.gateway.api.models import Loaded, Stored, SubscriptionItem, 
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
+from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.language.lint.findings import findings_to_json
@@ -37,7 +38,7 @@ async def list_subscriptions(
     listed, following = await caller.client.subscription_page(after, limit)
     details = await caller.client.describe_many([one.id for one in listed])
     items = [
-        _without_status(found) | {"expr": one.expression}
+        _without_status(found) | item_fields(one.expression)
         for one, found in zip(listed, details, strict=True)
         if not isinstance(found, PubSubError)  # removed meanwhile
     ]
@@ -51,6 +52,7 @@ async def load_subscriptions(
     request: Request,
     caller: CurrentCaller,
     owner: Annotated[str, Query(description="For items without one.")] = "",
+    dialect: Annotated[str, Query(description="For items without one.")] = "",
     replace: Annotated[bool, Query(description="Replace subscriptions whose id exists.")] = False,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
@@ -59,7 +61,9 @@ async def load_subscriptions(
     Invalid items are listed in `errors` and do not affect the others. If none is valid, it fails.
     """
     seed = f"{caller.identity['account']}/{idempotency_key}" if idempotency_key else None
-    return json_response(await load_body(caller.client, await request.body(), owner or None, replace, seed))
+    return json_response(
+        await load_body(caller.client, await request.body(), owner or None, dialect or None, replace, seed)
+    )
 
 
 @router.put("/{id:text}", response_model=Stored, responses={201: {"model": Stored}})
@@ -89,7 +93,8 @@ async def put_subscription(
 @router.get("/{id:text}", response_model=SubscriptionItem)
 async def get_subscription(caller: CurrentCaller, id: str) -> Response:
     """Return a subscription, with its expression as it was written."""
-    return json_response(await describe(caller.client, id))
+    found = await describe(caller.client, id)
+    return json_response(found | item_fields(found["expr"]))
 
 
 @router.delete("/{id:text}", status_code=204)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any
 
@@ -31,7 +30,7 @@ SIZE_LIMITS = ("body_size_bytes_max", "batch_size_bytes_max", "events_per_batch_
 
 def json_response(body: Any, status: int = 200) -> Response:
     """Encode plain values or dataclasses, without FastAPI's slow conversion pass."""
-    return Response(msgspec.json.encode(body), status, media_type="application/json")
+    return Response(msgspec.json.encode(body) + b"\n", status, media_type="application/json")
 
 
 def status_of(error: PubSubError) -> int:
@@ -51,11 +50,11 @@ def problem_of(error: PubSubError) -> dict[str, Any]:
     return {"title": HTTPStatus(status).phrase, "status": status, "detail": str(error), **error.to_dict()}
 
 
-def problem_response(error: PubSubError, headers: Mapping[str, str] | None = None) -> Response:
+def problem_response(error: PubSubError) -> Response:
     """Return the response for an error."""
     status = status_of(error)
     # The standard encoder escapes lone surrogates, which the quoted input may contain.
-    response = Response(json.dumps(problem_of(error)) + "\n", status, headers, PROBLEM_TYPE)
+    response = Response(json.dumps(problem_of(error)) + "\n", status, media_type=PROBLEM_TYPE)
     if status == 401:
         response.headers["WWW-Authenticate"] = "Bearer"
     if status in (429, 503) or "retry_after_s" in error.fields:
@@ -75,6 +74,12 @@ async def handle_framework_error(request: Request, error: Exception) -> Response
         return problem_response(CallerError(f"invalid `{place}`: {first['msg']}", remedy=remedy))
     assert isinstance(error, HTTPException)
     seen = f"{request.method} {request.scope['path']}"
-    return problem_response(
-        CallerError(error.detail.lower(), seen=seen, remedy=remedy, status=error.status_code), error.headers
+    response = problem_response(
+        CallerError(error.detail.lower(), seen=seen, remedy=remedy, status=error.status_code)
     )
+    if error.status_code == 405:  # Starlette lists only the first route of a path
+        path = getattr(request.scope.get("route"), "path_format", None)
+        response.headers["Allow"] = ", ".join(
+            sorted(request.app.openapi()["paths"].get(path, ["get"]))
+        ).upper()
+    return response

@@ -1,0 +1,89 @@
+"""`start --http`, TLS and login links."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import ssl
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.coordinator.config import ClusterConfig, http_address
+from pubsub_cluster.coordinator.gateway_process import GatewayProcess
+from pubsub_cluster.gateway.login_links import FOLDER, new_login_link, redeem
+from pubsub_cluster.language.errors import AuthenticationError, StartError
+from tests.support.gateways import listening
+
+
+@pytest.mark.cluster
+def test_first_use_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None:
+    def command(*arguments: str) -> Any:
+        result = CliRunner().invoke(cli, [*arguments, "--data", str(tmp_data_dir), "--json"])
+        assert result.exit_code == 0, result.output
+        return json.loads(result.stdout)
+
+    make_certificate = (
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert "
+        "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(make_certificate.split(), cwd=tmp_path, check=True, capture_output=True)
+    trust = ssl.create_default_context(cafile=tmp_path / "cert")
+    tls = f"--http-cert={tmp_path}/cert", f"--http-key={tmp_path}/key"
+    ready = command("start", "--detach", "--shards=1", "--http=127.0.0.1:0", *tls)
+    try:
+        with httpx.Client(base_url=ready["http"], verify=trust, timeout=90, trust_env=False) as http:
+            tokens = [command("login", "--token")["token"]]
+            for link in (ready["login"], command("login")["login"]):
+                body = {"code": link.removeprefix(f"{ready['http']}/#login=")}
+                tokens.append(http.post("/v1/login", json=body).json()["token"])
+                assert http.post("/v1/login", json=body).status_code == 401
+            for token in tokens:
+                http.headers["Authorization"] = f"Bearer {token}"
+                assert http.get("/v1/status").json()["http"]["url"].startswith("https://")
+            assert not (tmp_data_dir / "server.key").exists()  # so --listen would stay open
+            with listening(http, owner="ann") as events:
+                command("stop")
+                assert [event.kind for event in events] == ["ready", "reconnect"]
+    finally:
+        CliRunner().invoke(cli, ["stop", "--data", str(tmp_data_dir)])
+        os.waitpid(ready["pids"]["coordinator"], 0)
+    log = (tmp_data_dir / "coordinator.log").read_text()
+    assert "Traceback" not in log and not any(token in log for token in tokens)
+
+
+def test_login_links_expire(tmp_path: Path) -> None:
+    code = new_login_link(tmp_path, "").removeprefix("/#login=")
+    os.utime(next((tmp_path / FOLDER).iterdir()), (0, 0))
+    with pytest.raises(AuthenticationError):
+        redeem(tmp_path, code)
+
+
+def test_addresses() -> None:
+    for address in ("8080", ":8080", "127.0.0.1:8080", "http://127.0.0.1:8080/"):
+        assert http_address(address) == ("127.0.0.1", 8080)
+    assert http_address("[::1]:80") == ("::1", 80)
+    for address in ("", "localhost", "127.0.0.1:65536", "https://127.0.0.1:1"):
+        with pytest.raises(StartError, match="invalid HTTP address"):
+            http_address(address)
+
+
+def test_a_busy_port_or_bad_certificate_fails_the_start(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        address = str(busy.getsockname()[1])
+        for cert, message in ((None, "already in use"), (__file__, "cannot be loaded")):
+            with pytest.raises(StartError, match=message):
+                GatewayProcess(ClusterConfig(tmp_path, http=address, http_cert=cert), address)
+
+
+def test_a_broken_installation_fails_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "uvicorn.py").write_text("raise ImportError")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    with pytest.raises(StartError, match="did not start"):
+        GatewayProcess(ClusterConfig(tmp_path), "0")
