@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -18,7 +18,8 @@ from pubsub_cluster.readers.formats.csv_rows import read_csv
 from pubsub_cluster.readers.options import ReadOptions
 
 
-class CsvReader(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class CsvReader:
     """Turns the lines of `csv_files.whole_files` into events.
 
     Attributes

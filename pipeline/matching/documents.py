@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 import pyarrow as pa
@@ -25,7 +26,8 @@ def read_documents(batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Itera
         yield Events(json_payload(batch.column(LINE)), batch.column(ID))
 
 
-class NdjsonReader(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class NdjsonReader:
     """Turns lines into events. Blank lines are skipped, and partition columns become members.
 
     Attributes

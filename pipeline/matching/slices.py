@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -19,7 +19,7 @@ EVENTS_ENCODED_MAX = 1 << 16
 """Events encoded at a time; trades per-column call overhead against memory."""
 
 NESTED_EVENTS_ENCODED_MAX = 1 << 12
-"""Nested events pass through Python objects, which take far more memory."""
+"""Nested events are encoded as documents, which take far more memory."""
 
 READ_ERRORS = (pa.ArrowException, OSError, EOFError)
 NOT_PARQUET = "the file cannot be read as Parquet"
@@ -37,7 +37,8 @@ def raise_unless_damage(error: BaseException) -> None:
         raise error
 
 
-class SliceReader(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class SliceReader:
     """Turns task numbers into the events of those tasks' slices.
 
     Attributes
@@ -55,7 +56,7 @@ class SliceReader(NamedTuple):
     tasks: Sequence[bytes]
     columns: frozenset[str]
     event_id: str | None
-    partitions: Mapping[str, Mapping[str, object]] = {}
+    partitions: Mapping[str, Mapping[str, object]] = dataclasses.field(default_factory=dict)
 
     def __call__(self, numbers: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
         """Yield events, and add what is damaged to `rejects`."""
@@ -140,15 +141,3 @@ def _int96_types(file: pq.ParquetFile) -> dict[str, pa.DataType]:
 
 def _array(column: pa.ChunkedArray) -> pa.Array:
     return column.chunk(0) if column.num_chunks == 1 else pa.concat_arrays(column.chunks)
-
-
-def lacking_columns(schema: pa.Schema, expected: Mapping[str, pa.DataType]) -> str:
-    """Describe missing or mistyped columns; return an empty string if there are none."""
-    missing = [name for name in expected if name not in schema.names]
-    if missing:
-        return f"the file has no column {', '.join(missing[:5])}"
-    other = [name for name, kind in expected.items() if schema.field(name).type != kind]
-    if other:
-        name = other[0]
-        return f"the column {name} is {schema.field(name).type}, but {expected[name]} in the first file"
-    return ""

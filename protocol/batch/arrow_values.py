@@ -37,9 +37,7 @@ def json_values(array: Any) -> list[Any]:
         values = _times(array)
     else:
         return _scalars(array)
-    for at in _null_rows(array):
-        values[at] = None
-    return values
+    return _with_nulls(values, array)
 
 
 def _structs(array: Any) -> list[dict[str, Any]]:
@@ -94,8 +92,8 @@ def _text_or_bytes(scalar: Any) -> Any:
         return scalar.as_buffer().to_pybytes()
 
 
-def _null_rows(array: Any) -> list[int]:
-    if not array.null_count:
-        return []
-    rows: list[int] = np.flatnonzero(array.is_null().to_numpy(zero_copy_only=False)).tolist()
-    return rows
+def _with_nulls(values: list[Any], array: Any) -> list[Any]:
+    if array.null_count:
+        for at in np.flatnonzero(array.is_null().to_numpy(zero_copy_only=False)).tolist():
+            values[at] = None
+    return values

@@ -20,6 +20,8 @@ from pubsub_cluster.protocol.batch.text_columns import Utf8Values
 
 _VIEWS = ("string_view", "binary_view")
 _EXACT_DOUBLE_MAX = 2.0**53
+ENCODED_ROWS_MIN = 1_024
+"""From this length, array operations encode a nested column faster than Python does."""
 
 
 def is_arrow(given: Any) -> bool:
@@ -113,6 +115,10 @@ def values_of_arrow(
         return filled.to_numpy(zero_copy_only=False), valid
     if types.is_timestamp(kind) or types.is_date(kind):
         return array.to_numpy(zero_copy_only=False), valid  # in their own unit
+    if types.is_nested(kind) and len(array) >= ENCODED_ROWS_MIN:
+        from pubsub_cluster.protocol.batch.arrow_msgpack import encoded_values
+
+        return encoded_values(array), None
     return json_values(array), None
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from pathlib import Path
 
+import msgspec
 import pyarrow as pa
 import pytest
 
@@ -20,6 +22,7 @@ from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import assign_files
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
+from pubsub_cluster.protocol.batch.arrow_msgpack import encoded_values
 from pubsub_cluster.protocol.batch.arrow_values import json_values
 from pubsub_cluster.readers.partitions import partition_of, partition_types
 from tests.pipeline.folders import write_folder
@@ -29,11 +32,23 @@ from tests.pipeline.random_tables import RandomTable
 @pytest.mark.parametrize("seed", range(40))
 def test_nested_rows_become_their_documents(seed: int) -> None:
     for _, table, events in RandomTable(seed).files:
-        assert json_values(table.to_batches()[0].to_struct_array().slice(3)) == events[3:]
+        rows = table.to_batches()[0].to_struct_array().slice(3)
+        assert json_values(rows) == list(map(msgspec.msgpack.decode, encoded_values(rows))) == events[3:]
+
+
+@pytest.mark.parametrize("size", [127, 128, 255, 256, 2**15, 2**16])
+def test_encoding_at_each_width(size: int) -> None:
+    row = {"text": "x" * size, "list": [True] * size, "up": size, "down": -size - 1, "long": size << 40}
+    assert msgspec.msgpack.decode(encoded_values(pa.array([row]))[0]) == row
+    assert encoded_values(pa.array([[Decimal(size << 64)]])) == [[size << 64]]
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_engine_and_direct_route_equal_the_naive_matcher(seed: int, tmp_path: Path) -> None:
+def test_engine_and_direct_route_equal_the_naive_matcher(
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if seed >= 10:
+        monkeypatch.setattr("pubsub_cluster.protocol.batch.from_arrow.ENCODED_ROWS_MIN", 1)
     lake = RandomTable(seed)
     engine = Engine()
     for one in lake.subscriptions:
@@ -60,9 +75,9 @@ def test_engine_and_direct_route_equal_the_naive_matcher(seed: int, tmp_path: Pa
 
 
 @pytest.mark.cluster
-def test_a_cluster_equals_the_naive_matcher(tmp_data_dir: Path) -> None:
+def test_a_cluster_equals_the_naive_matcher() -> None:
     lake = RandomTable(1)
-    with Cluster(data_dir=tmp_data_dir, workers=1) as cluster, cluster.client() as client:
+    with Cluster(shards=1, pin=False, start_timeout_s=300) as cluster, cluster.client() as client:
         client.subscribe_many(lake.subscriptions)
         replies = [client.publish(file.whole_table(), ids=True) for file in lake.files]
     found = [reply.ids_of(at) for reply in replies for at in range(len(reply))]
