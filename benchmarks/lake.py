@@ -144,18 +144,21 @@ def _match_count(layout: Path, file: Path) -> int:
     return sum(len(engine.match(encode(batch), 0).event) for batch in batches)
 
 
-def _cpu_s() -> float:
-    total = 0.0
+def _cpu_s() -> dict[int, float]:
+    """Return CPU time by process. A total would fall whenever Spark ends an idle worker."""
+    times = {}
     for process in (psutil.Process(), *psutil.Process().children(recursive=True)):
         with contextlib.suppress(psutil.Error):
-            total += sum(process.cpu_times()[:4])
-    return total
+            times[process.pid] = sum(process.cpu_times()[:2])
+    return times
 
 
 def _cost(run: Callable[[], object], events: int) -> Cost:
-    cpu_s, begin_s = _cpu_s(), time.perf_counter()
+    before, begin_s = _cpu_s(), time.perf_counter()
     run()
-    return Cost((time.perf_counter() - begin_s) / events, (_cpu_s() - cpu_s) / events)
+    elapsed_s = time.perf_counter() - begin_s
+    cpu_s = sum(used_s - before.get(pid, 0.0) for pid, used_s in _cpu_s().items())
+    return Cost(elapsed_s / events, cpu_s / events)
 
 
 def _report(title: str, pairs: Sequence[tuple[Cost, Cost]], factor: int = 1) -> None:
