@@ -183,11 +183,8 @@ def measure(lake: Lake, pool: ProcessPoolExecutor, form: str, files: int, passes
     _report(f"{form}: time for ten times the files", [(lake.job(*many), lake.job(*few)) for _ in passes], 10)
     for size in (few, many, (form, files // 10, FILE_EVENTS), (form, files, FILE_EVENTS)):
         sys.stdout.write(f"  driver, {size[1]:,} files of {size[2]:,} rows: {lake.driver_memory(*size)}\n")
-    if form == "parquet":
-        _report(
-            "parquet: Spark route, share of bare engines",
-            [(bare, lake.job(form, files, route="spark")) for bare, _, _ in runs],
-        )
+    through_spark = [(bare, lake.job(form, files, route="spark")) for bare, _, _ in runs]
+    _report(f"{form}: Spark route, share of bare engines", through_spark)
 
 
 def main() -> int:

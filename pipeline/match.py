@@ -131,7 +131,7 @@ def match_files(
         ``parquet``, ``orc``, ``ndjson``, ``csv``, ``delta``, ``iceberg`` or ``hudi``; detected by default.
         With ``table``, `paths` are names in Spark's catalog.
     route : {"auto", "spark"}
-        With ``auto``, Python workers read local Parquet files themselves where that gives the same rows.
+        With ``auto``, Python workers read local Parquet and NDJSON themselves if that gives the same rows.
     drop : collection of str
         Columns that are not attributes, such as partition columns that a closed schema omits.
     options : mapping of str to str, optional

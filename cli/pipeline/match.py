@@ -51,7 +51,7 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option("--explain", "only_explain", is_flag=True, help="Print the execution plan and exit.")
 @format_options
 @click.option("--route", type=click.Choice(["auto", "spark"]), default="auto", show_default=True,
-              help="With auto, Python workers read local Parquet files themselves.")  # fmt: skip
+              help="With auto, Python workers read local Parquet and NDJSON themselves.")  # fmt: skip
 @click.option(
     "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
 )

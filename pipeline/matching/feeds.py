@@ -172,14 +172,14 @@ def listed_input(
 def _direct_input(
     spark: SparkSession, listing: Listing, footers: Footers, needs: Needs, tasks: int | None
 ) -> EventInput:
-    id_type = _id_type(footers.columns, needs)
+    columns = footers.columns if listing.format == "parquet" else None
+    id_type = T.StringType() if columns is None else _id_type(columns, needs)
+    reason = f"it is local {'NDJSON' if columns is None else 'Parquet'}"
     cores = int(spark.conf.get("spark.sql.shuffle.partitions", "2") or 2)
     assigned = assign_files(footers.sizes, cores, tasks)
     read = footers.reader(listing, needs, assigned)
     feed = Feed(spark.range(0, len(assigned), 1, max(len(assigned), 1)), read)
-    return EventInput(
-        [feed], id_type, needs, footers.columns, "direct", "it is local Parquet", task_count=len(assigned)
-    )
+    return EventInput([feed], id_type, needs, columns, "direct", reason, task_count=len(assigned))
 
 
 def _table_input(frames: list[DataFrame], needs: Needs) -> EventInput:

@@ -1,4 +1,4 @@
-"""Decides from Parquet footers whether Python workers can read files themselves and get Spark's rows."""
+"""Decides from names and Parquet footers whether workers can read files themselves and get Spark's rows."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing
+from pubsub_cluster.pipeline.matching.documents import NdjsonReader
+from pubsub_cluster.pipeline.matching.events import BatchReader
+from pubsub_cluster.pipeline.matching.line_slices import LineSliceReader
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.slices import (
@@ -36,27 +39,37 @@ class Footers(NamedTuple):
     columns: list[TableColumn]
     partition_types: dict[str, str]
 
-    def reader(self, listing: Listing, needs: Needs, tasks: list[list[FileSlice]]) -> SliceReader:
+    def reader(self, listing: Listing, needs: Needs, tasks: list[list[FileSlice]]) -> BatchReader:
         """Return the function with which workers read these files."""
         folders = {posixpath.dirname(file): one.values for file, one in listing.files.items() if one.values}
         partitions = {
             folder: {name: partition_value(text, self.partition_types[name]) for name, text in texts.items()}
             for folder, texts in folders.items()
         }
+        if listing.format == "ndjson":
+            return LineSliceReader(pack_tasks(tasks), NdjsonReader(needs.event_id, needs.drop), partitions)
         kept = frozenset(column.name for column in self.columns if needs.keeps(column))
         return SliceReader(pack_tasks(tasks), kept, needs.event_id, partitions)
 
 
 def read_footers(listing: Listing, needs: Needs) -> Footers | str:
     """Return what direct reading needs to know, or the reason why Spark must read the input."""
-    if listing.format != "parquet":
-        return "it is not plain Parquet"
+    is_text = listing.format == "ndjson" and all(
+        file.endswith((".ndjson", ".jsonl", ".json")) for file in listing.files
+    )
+    if listing.format != "parquet" and not is_text:
+        return "it is neither Parquet nor uncompressed NDJSON"
+    if is_text and needs.event_id is None:
+        return "the lines must be numbered"
     if not all(map(os.path.isfile, listing.files)):
         return "only Spark has access to this storage"
     types = partition_types(listing.files.values(), needs.schema)
     columns = dict.fromkeys(TableColumn(name, kind, (name,), False) for name, kind in types.items())
-    if any(column.kind == "timestamp" and needs.keeps(column) for column in columns):
+    if any(column.kind == "timestamp" and (is_text or needs.keeps(column)) for column in columns):
         return "a partition column is in Spark's time zone"
+    sizes = {path: os.path.getsize(path) for path in listing.files}
+    if is_text:
+        return Footers(sizes, [], types)
     bad, previous = [], None
     for path in listing.files:
         try:
@@ -74,7 +87,7 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
         columns |= dict.fromkeys(map(_described, schema))
     if needs.id_kind is None:
         listing.without(bad).check_readable()
-    return Footers({path: os.path.getsize(path) for path in listing.files}, list(columns), types)
+    return Footers(sizes, list(columns), types)
 
 
 def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Needs) -> str:

@@ -95,6 +95,8 @@ def choose_plan(
 class FileSlice(NamedTuple):
     """A fraction of a Parquet file: the row groups whose middle row falls within it.
 
+    Of an NDJSON file, it is the lines that start within this fraction of its bytes.
+
     Attributes
     ----------
     path : str

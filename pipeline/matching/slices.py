@@ -60,11 +60,9 @@ class SliceReader:
 
     def __call__(self, numbers: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
         """Yield events, and add what is damaged to `rejects`."""
-        for batch in numbers:
-            for number in batch.column(0).to_pylist():
-                for one in msgspec.msgpack.decode(self.tasks[number], type=list[FileSlice]):
-                    for first_row, table in self._row_groups(one, rejects):
-                        yield from self._events(table, one, first_row, rejects)
+        for one in slices_of(self.tasks, numbers):
+            for first_row, table in self._row_groups(one, rejects):
+                yield from self._events(table, one, first_row, rejects)
 
     def _row_groups(self, one: FileSlice, rejects: Rejects) -> Iterator[tuple[int, pa.Table]]:
         try:
@@ -117,6 +115,13 @@ class SliceReader:
 def pack_tasks(tasks: Iterable[Sequence[FileSlice]]) -> list[bytes]:
     """Encode each task's slices. Every task receives them all, and so decodes only its own."""
     return list(map(msgspec.msgpack.encode, tasks))
+
+
+def slices_of(tasks: Sequence[bytes], numbers: Iterable[pa.RecordBatch]) -> Iterator[FileSlice]:
+    """Yield the slices of the packed tasks with these numbers."""
+    for batch in numbers:
+        for number in batch.column(0).to_pylist():
+            yield from msgspec.msgpack.decode(tasks[number], type=list[FileSlice])
 
 
 def _int96_types(file: pq.ParquetFile) -> dict[str, pa.DataType]:

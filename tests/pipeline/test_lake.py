@@ -7,6 +7,7 @@ import json
 import shutil
 from datetime import datetime
 from decimal import Decimal
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -73,7 +74,7 @@ def test_random_tables_on_every_route(spark: SparkSession, tmp_path: Path, seed:
     lake.write(tmp_path / "ndjson", "ndjson")
     spark.conf.set("spark.sql.session.timeZone", "America/New_York")
     try:
-        for form, route in (("parquet", "auto"), ("parquet", "spark"), ("ndjson", "auto")):
+        for form, route in product(("parquet", "ndjson"), ROUTES):
             assert matched(spark, tmp_path / form, layout, route=route) == (lake.expected(), []), (
                 form,
                 route,

@@ -19,8 +19,9 @@ from pubsub_cluster.pipeline.match import needs_of
 from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
+from pubsub_cluster.pipeline.matching.line_slices import read_lines
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
-from pubsub_cluster.pipeline.matching.plan import assign_files
+from pubsub_cluster.pipeline.matching.plan import FileSlice, assign_files
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
 from pubsub_cluster.protocol.batch.arrow_msgpack import encoded_values
 from pubsub_cluster.protocol.batch.arrow_values import json_values
@@ -62,14 +63,17 @@ def test_engine_and_direct_route_equal_the_naive_matcher(
 
     generation = write_folder(tmp_path / "layout", lake.subscriptions)
     needs, parts, pairs = needs_of(generation, "event_id"), PartsEngine(generation, (0,)), []
-    listing = listing_of(lake.write(tmp_path / "events", "parquet"), "parquet", str(tmp_path))
+    form = "parquet" if seed % 3 else "ndjson"
+    listing = listing_of(lake.write(tmp_path / "events", form), form, str(tmp_path))
     footers = read_footers(listing, needs)
-    assert isinstance(footers, Footers) and not needs.without_column(footers.columns)
+    assert isinstance(footers, Footers) and (form == "ndjson" or not needs.without_column(footers.columns))
     read = footers.reader(listing, needs, assign_files(footers.sizes, 1, 3))
     for events in read([pa.record_batch({"task": [0, 1, 2]})], Rejects()):
         matched = parts.match(events.payload, 0)
         pairs += zip(
-            events.ids.take(matched.event).to_pylist(), parts.texts(matched, "id").to_pylist(), strict=True
+            events.ids.take(matched.event).cast("int64").to_pylist(),
+            parts.texts(matched, "id").to_pylist(),
+            strict=True,
         )
     assert sorted(pairs) == lake.expected()
 
@@ -82,6 +86,17 @@ def test_a_cluster_equals_the_naive_matcher() -> None:
         replies = [client.publish(file.whole_table(), ids=True) for file in lake.files]
     found = [reply.ids_of(at) for reply in replies for at in range(len(reply))]
     assert sorted((at, name) for at, names in enumerate(found) for name in names) == lake.expected()
+
+
+def test_any_split_reads_each_line_once(tmp_path: Path) -> None:
+    size = (tmp_path / "a").write_bytes(b"\xef\xbb\xbfab\r\n\nc\n \ndef")
+    for step in range(1, size + 1):
+        slices = [FileSlice(str(tmp_path / "a"), 0, at, at + step, size) for at in range(0, size, step)]
+        assert [line for one in slices for lines in read_lines(one) for line in lines] == [
+            b"ab\r\n",
+            b"c\n",
+            b"def",
+        ]
 
 
 def test_invalid_utf8_refuses_only_its_event() -> None:
