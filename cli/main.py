@@ -30,6 +30,7 @@ COMMANDS: dict[str, str] = {
     "publish": "pubsub_cluster.cli.data.publish:publish",
     "listen": "pubsub_cluster.cli.data.listen:listen",
     "forget": "pubsub_cluster.cli.data.listen:forget",
+    "bridge": "pubsub_cluster.cli.data.bridge:bridge",
     "match": "pubsub_cluster.cli.rules.match:match",
     "explain": "pubsub_cluster.cli.rules.explain:explain",
     "check": "pubsub_cluster.cli.rules.check:check",

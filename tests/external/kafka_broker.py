@@ -2,8 +2,11 @@
 
 import contextlib
 import subprocess
+import sys
+import tempfile
 import time
 import uuid
+from pathlib import Path
 
 import pytest
 
@@ -77,3 +80,8 @@ def running_broker(folder):
 def kafka(tmp_path_factory):
     with running_broker(tmp_path_factory.mktemp("kafka")) as broker:
         yield broker
+
+
+if __name__ == "__main__":  # runs a command with a temporary broker's address as its last argument
+    with tempfile.TemporaryDirectory() as scratch, running_broker(Path(scratch)) as temporary:
+        sys.exit(subprocess.call([*sys.argv[1:], temporary.servers]))

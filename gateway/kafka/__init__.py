@@ -1,0 +1,1 @@
+"""The Kafka bridge, which needs the extra ``kafka``. Start with `bridge`."""

@@ -1,0 +1,70 @@
+"""Creates the Kafka clients, and reports their logs and errors without secrets."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
+
+from pubsub_cluster.gateway.kafka.settings import Settings
+from pubsub_cluster.language.errors import CallerError, PubSubError
+
+CONNECT_S_MAX, CONNECT_STEP_S = 15.0, 0.2
+_Client = TypeVar("_Client")
+log = logging.getLogger(__name__)
+
+
+class _RedactingLogger:
+    """Takes the place of a `logging.Logger` for librdkafka."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+
+    def log(self, level: int, template: str, *values: object) -> None:
+        text = template % values
+        if "will be ignored by this" not in text:  # both clients get the properties without a prefix
+            log.log(level, "%s", self._settings.redacted(text))
+
+
+def new_client(kind: Callable[[dict[str, Any]], _Client], role: str, settings: Settings) -> _Client:
+    """Return the ``consumer`` or the ``producer``, or raise `CallerError`."""
+    try:
+        return kind({**settings.client_properties(role), "logger": _RedactingLogger(settings)})
+    except (KafkaException, TypeError, ValueError) as error:
+        raise CallerError(
+            f"the Kafka {role}'s properties are invalid",
+            seen=describe(error.args[0], settings),
+            remedy="Use librdkafka's properties; some differ from those of Java clients.",
+        ) from None
+
+
+def describe(error: object, settings: Settings) -> str:
+    """Return the text of a Kafka error."""
+    return settings.redacted(error.str() if isinstance(error, KafkaError) else str(error))
+
+
+def check_topic(client: Consumer | Producer, topic: str, settings: Settings) -> None:
+    """Raise unless a topic exists or the broker creates it. A consumer must not have subscribed yet."""
+    deadline_s = time.monotonic() + CONNECT_S_MAX
+    while True:
+        try:
+            error = client.list_topics(topic, timeout=CONNECT_S_MAX).topics[topic].error
+        except KafkaException as failure:
+            client.poll(0)  # logs the cause, such as a refused password
+            raise PubSubError(
+                "cannot connect to Kafka",
+                seen=describe(failure.args[0], settings),
+                remedy="Check --brokers and the security properties.",
+            ) from None
+        if error is None:
+            return
+        if time.monotonic() > deadline_s:
+            raise CallerError(
+                f"the topic {topic} is not available",
+                seen=describe(error, settings),
+                remedy="Create it, and give the bridge access to it.",
+            )
+        time.sleep(CONNECT_STEP_S)

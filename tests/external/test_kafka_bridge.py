@@ -1,0 +1,128 @@
+"""The bridge on a real broker. ``BRIDGE_KILLS`` sets the number of kills."""
+
+import contextlib
+import json
+import os
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from pubsub_cluster import Cluster, PubSubError
+from tests.support.clusters import WAIT_S_MAX, wait_until
+from tests.support.kafka_bridges import PARTITIONS, Topics, running
+
+pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+KILLS = int(os.environ.get("BRIDGE_KILLS", "6"))
+OUTPUT_BYTES_MAX = "500000"
+FITTING = {"producer.message.max.bytes": OUTPUT_BYTES_MAX}
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(pin=False) as cluster:
+        with cluster.client() as client:
+            client.subscribe("n >= 0", id="all")
+        yield cluster
+
+
+@pytest.fixture
+def topics(kafka):
+    admin = AdminClient({"bootstrap.servers": kafka.servers})
+    with contextlib.closing(Topics(kafka.servers)) as topics:
+        new = [NewTopic(name, PARTITIONS) for name in (topics.input, topics.rejects)]
+        new.append(NewTopic(topics.output, PARTITIONS, config={"max.message.bytes": OUTPUT_BYTES_MAX}))
+        for created in admin.create_topics(new).values():
+            created.result(WAIT_S_MAX)
+        yield topics
+
+
+@contextlib.contextmanager
+def traffic(topics):
+    """Keep sending numbered records; every tenth is malformed."""
+
+    def send():
+        count = 0
+        while not ended.wait(0.02):
+            values = [b'{"n": %d}' % n if n % 10 else b"bad %d" % n for n in range(count, count + 10)]
+            topics.send(values, count // 10 % PARTITIONS)
+            count += 10
+
+    ended = threading.Event()
+    with ThreadPoolExecutor(1) as thread:
+        sending = thread.submit(send)
+        try:
+            yield
+        finally:
+            ended.set()
+        sending.result()
+
+
+def check_nothing_lost(topics):
+    count = topics.count(topics.input)
+    wait_until(lambda: topics.committed() == count, "all offsets are committed")
+    results = [json.loads(one.value()) for one in topics.read(topics.output)]
+    rejects = [int(one.value().split()[1]) for one in topics.read(topics.rejects)]
+    assert all(one["matches"] == ["all"] for one in results)
+    assert {one["event"]["n"] for one in results} == {n for n in range(count) if n % 10}
+    assert set(rejects) == set(range(0, count, 10))
+    print(f"{count} records, none lost, {len(results) + len(rejects) - count} repeated")
+
+
+def test_a_result_that_the_broker_refuses_is_not_committed(topics, cluster):
+    topics.send([json.dumps({"n": 1, "text": ["x" * 1000] * 600}), b'{"n": 2}'])
+    with cluster.client() as client:
+        with pytest.raises(PubSubError, match=r"producer\.message\.max\.bytes"):
+            topics.bridge(client, batch_records=1).run()
+        assert topics.committed() == 0
+        with running(topics.bridge(client, FITTING)) as until:
+            until(lambda: topics.committed() == 2)
+    assert {json.loads(one.value())["offset"] for one in topics.read(topics.output)} == {0, 1}
+
+
+@pytest.mark.parametrize(
+    "group",
+    [{}, {"partition.assignment.strategy": "cooperative-sticky"}, {"group.protocol": "consumer"}],
+    ids=["eager", "cooperative", "consumer"],
+)
+def test_rebalances_lose_nothing(topics, cluster, group):
+    with cluster.client() as client, running(first := topics.bridge(client, FITTING | group)) as until:
+        with traffic(topics):
+            until(lambda: first.totals.record_count)
+            with running(second := topics.bridge(client, FITTING | group)):
+                until(lambda: second.totals.record_count > 100)
+        check_nothing_lost(topics)
+
+
+def test_kills_lose_nothing(topics, cluster):
+    # A static member takes over at once. Frequent commits and slow delivery expose a premature commit.
+    properties = {"group.instance.id": "one", "auto.commit.interval.ms": 10, "linger.ms": 200, **FITTING}
+    options = [
+        "--data",
+        cluster.data_dir,
+        *(f"--kafka-option={name}={one}" for name, one in properties.items()),
+    ]
+    rng = random.Random(1)
+
+    def await_progress():
+        sent = topics.count(topics.input)
+        wait_until(lambda: time.sleep(0.05) or bridge.poll() or topics.committed() > sent, "new commits")
+        assert bridge.poll() is None
+
+    with contextlib.ExitStack() as current:
+        bridge = current.enter_context(topics.process(*options))
+        with traffic(topics):
+            wait_until(topics.committed, "the first commit")
+            for kill in range(KILLS):
+                time.sleep(rng.uniform(0, 0.3))
+                if kill % 2:
+                    cluster.kill()
+                    cluster.start()
+                else:
+                    current.close()
+                    bridge = current.enter_context(topics.process(*options))
+                await_progress()
+        check_nothing_lost(topics)

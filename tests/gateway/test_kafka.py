@@ -1,0 +1,186 @@
+"""The Kafka bridge, with a live cluster and librdkafka's mock broker."""
+
+import contextlib
+import json
+import subprocess
+from unittest.mock import Mock
+
+import pytest
+from click.testing import CliRunner
+from confluent_kafka import KafkaError, Producer
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.gateway.kafka.matching import MatchRequest
+from pubsub_cluster.gateway.kafka.outbox import Outbox
+from pubsub_cluster.language.errors import ForbiddenError, PubSubError
+from pubsub_cluster.language.limits import Limits
+from tests.external.servers import free_ports
+from tests.support.clusters import WAIT_S_MAX, stopped, wait_until
+from tests.support.kafka_bridges import Topics, running
+
+pytestmark = pytest.mark.cluster
+MANY = [f"subscription-{number:030}" for number in range(200)]
+SECRET = "hunter2"
+
+
+@pytest.fixture(scope="module")
+def endpoint():
+    return f"tcp://127.0.0.1:{free_ports(1)[0]}"
+
+
+@pytest.fixture(scope="module")
+def cluster(endpoint):
+    limits = Limits(batch_size_bytes_max=1 << 16, matches_per_batch_max=300)
+    with Cluster(listen=endpoint, limits=limits, pin=False) as cluster:
+        with cluster.client() as client:
+            client.subscribe("n > 0", id="positive")
+            client.subscribe_many({"id": name, "expr": "many = 1"} for name in MANY)
+        yield cluster
+
+
+@pytest.fixture
+def topics():
+    host = Producer({"test.mock.num.brokers": 1, "log_level": 0})
+    (broker,) = host.list_topics(timeout=WAIT_S_MAX).brokers.values()
+    with contextlib.closing(host), contextlib.closing(Topics(f"{broker.host}:{broker.port}")) as topics:
+        yield topics
+
+
+def bridged(topics, cluster, properties=(), **options):
+    count = topics.count(topics.input)
+    with cluster.client() as client, running(bridge := topics.bridge(client, properties, **options)) as until:
+        until(lambda: bridge.totals.record_count == count)
+    assert topics.committed() == count
+    return topics.read(topics.output), topics.read(topics.rejects)
+
+
+def test_a_record_is_one_event_whatever_it_holds(topics, cluster):
+    good = [
+        b'{\r\n  "n": 1,\n "s": "a\\nb"\n}\n',
+        b'\xef\xbb\xbf{"n": 2}',
+        b' {"n": 123456789012345678901234}',
+    ]
+    bad = [
+        b"",
+        b" ",
+        b"null",
+        b'[{"n": 1}]',
+        b'{"n": 1}\n{"n": 2}',
+        b'{"n":',
+        b"1}",
+        b'{"n": 1, "s": "\xff"}',
+    ]
+    bad += [b'{"n": 1, "s": "a\nb"}', b'{"n": 1}, "matches": []', b'\0\0\0\0\1{"n": 1}']
+    values = [None, *bad, b'{"n": 0}', *good, None]
+    topics.send(values, key=b"k", headers=[("trace", b"t")])
+    results, rejects = bridged(topics, cluster)
+    source = {"topic": topics.input, "partition": 0}
+    assert [json.loads(one.value()) for one in results] == [
+        source | {"offset": values.index(one), "matches": ["positive"], "event": json.loads(one)}
+        for one in good
+    ]
+    assert b"\n" not in results[0].value()
+    assert [one.value() for one in rejects] == bad
+    assert {(one.key(), one.headers()[0]) for one in results + rejects} == {(b"k", ("trace", b"t"))}
+    headers = dict(rejects[0].headers())
+    assert json.loads(headers["pubsub.source"]) == source | {"offset": 1}
+    assert json.loads(headers["pubsub.error"])["code"] == "bad_event"
+
+
+def test_oversized_records_batches_and_results(topics, cluster):
+    large, huge = (json.dumps({"n": 1, "s": "x" * size}).encode() for size in (3_000, 70_000))
+    topics.send([b'{"many": 1}', b'{"many": 1}', huge, large], key=b"k")
+    topics.send([b'{"n": 1}'], key=b"k" * 3_000, headers=[("h", b"v" * 3_000)])
+    tight = {"producer.message.max.bytes": "2000", "queue.buffering.max.messages": "2"}
+    results, (reject,) = bridged(topics, cluster, tight)
+    bodies = [json.loads(one.value()) for one in results]
+    for offset, ids in {0: MANY, 1: MANY, 3: ["positive"], 4: ["positive"]}.items():
+        parts = [body for body in bodies if body["offset"] == offset]
+        assert [name for part in parts for name in part["matches"]] == ids
+        assert [part["part"] for part in parts] == list(range(1, parts[0]["parts"] + 1))
+    assert reject.value() and huge.startswith(reject.value())
+    assert int(dict(reject.headers())["pubsub.truncated"]) == len(huge)
+
+
+def test_a_stop_during_an_outage_commits_nothing(topics, cluster, caplog, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.gateway.kafka.bridge.STOP_S_MAX", 0)
+    topics.send([b'{"n": 1}', None, None])
+    with (
+        stopped(cluster),
+        cluster.client(timeout_s=2) as client,
+        pytest.raises(PubSubError, match="stopped while waiting"),
+        running(topics.bridge(client, batch_records=1)) as until,
+    ):
+        until(lambda: "waiting for the cluster" in caplog.text)
+    assert topics.committed() == topics.count(topics.rejects) == 0
+
+
+def test_a_quota_delays_records_instead_of_refusing_them(cluster):
+    with cluster.client() as owner, cluster.client(tenant="slow") as client:
+        owner.quota("slow", event_rate=1)
+        client.publish([{}] * 1000)
+        lift = Mock(side_effect=lambda: owner.quota("slow", event_rate=10**6))
+        assert MatchRequest(client, [b"{}"], lift).outcomes() == [[]]
+        assert lift.called
+
+
+def test_offsets_wait_for_every_earlier_acknowledgement():
+    producer, records = Mock(), [Mock(), Mock(), Mock()]
+    outbox = Outbox(producer, Mock())
+    for record in records:
+        outbox.write([record], [("out", (b"", None, []))])
+    first, second, third = (call.kwargs["on_delivery"] for call in producer.produce.call_args_list)
+    second(None, Mock())
+    assert list(outbox.acknowledged(3)) == []
+    first(None, Mock())
+    assert list(outbox.acknowledged(3)) == records[:2]
+    third(KafkaError(KafkaError._MSG_TIMED_OUT), Mock())
+    with pytest.raises(PubSubError, match="did not accept"):
+        next(outbox.acknowledged(3))
+
+
+def test_the_command_with_an_account_over_tcp_until_sigterm(topics, cluster, endpoint, tmp_path):
+    account, config, log = tmp_path / "account.json", tmp_path / "kafka.properties", tmp_path / "log"
+    with cluster.client() as owner, cluster.client(tenant="acme") as tenant:
+        account.write_text(json.dumps(owner.account_add("bridge", roles=["publisher"], tenant="acme")))
+        tenant.subscribe("n = 1", id="ours")
+    config.write_bytes(f"\ufeff# comment\r\nsasl.password = {SECRET}\r\n\r\ndebug=conf\r\n".encode())
+    topics.send([b'{"n": 1}', b'{"n": 2}', None, SECRET], key=b"k")
+    options = ["--endpoint", endpoint, "--credentials", account, "--kafka-config", config, "--json"]
+    options += ["--unmatched", "--no-event", "--kafka-option", "auto.commit.interval.ms=600000"]
+    with log.open("w") as stderr, topics.process(*options, stdout=subprocess.PIPE, stderr=stderr) as process:
+        wait_until(lambda: process.poll() or "refused records" in log.read_text(), "the last record")
+        process.terminate()
+        totals = json.loads(process.communicate(timeout=WAIT_S_MAX)[0])
+    assert totals == {"record_count": 4, "match_count": 1, "dead_letter_count": 1, "tombstone_count": 1}
+    assert (process.returncode, topics.committed()) == (0, 4)
+    results = [json.loads(one.value()) for one in topics.read(topics.output)]
+    assert [(one["matches"], "event" in one) for one in results] == [(["ours"], False), ([], False)]
+    assert "sasl.password" in log.read_text() and SECRET not in log.read_text()
+
+
+def test_an_account_that_cannot_publish_is_refused_at_the_start(topics, cluster):
+    with cluster.client() as owner:
+        token = owner.account_add("reader", roles=["subscriber"])["token"]
+    with cluster.client(token=token) as client, pytest.raises(ForbiddenError):
+        topics.bridge(client).run()
+
+
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [
+        ("--from=out", "named twice"),
+        ("--from=^.*", "invalid topic"),
+        ("--kafka-option=producer.acks=0", "conflicts"),
+        ("--kafka-option=enable.auto.offset.store=true", "conflicts"),
+        (f"--kafka-option=sasl.password {SECRET}==", "number 2 is not"),
+        (f"--kafka-option=sasl.pasword={SECRET}", "sasl.pasword"),
+        (f"--kafka-option=security.protocol={SECRET}", "[redacted]"),
+    ],
+)
+def test_bad_settings_are_explained_without_secrets(topics, cluster, option, message):
+    arguments = ["bridge", "kafka", f"--data={cluster.data_dir}", f"--brokers={topics.servers}"]
+    arguments += ["--from=in", "--to=out", f"--kafka-option=sasl.password={SECRET}", option]
+    result = CliRunner().invoke(cli, arguments)
+    assert result.exit_code == 1 and message in result.output and SECRET not in result.output
