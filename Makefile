@@ -14,6 +14,7 @@
 #   make matchers             only the tests of the papers' matchers and experiments
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
 #   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
+#   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
@@ -62,6 +63,14 @@ test-all: test test-long
 test-integration: $(VENV)/.installed-dev chromium
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
+
+.PHONY: kafka-faults bench-kafka
+BRIDGE_KILLS ?= 50
+kafka-faults: $(VENV)/.installed-dev
+	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m integration --timeout 1800 -s -k kills tests/external/test_kafka_bridge.py
+
+bench-kafka: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m pubsub_cluster.benchmarks.kafka_bridge
 
 .PHONY: test-console chromium
 test-console:
