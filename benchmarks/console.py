@@ -70,7 +70,7 @@ def measure(client: Client, batch: dict[str, Any], match_count: int) -> dict[str
     started_s, event_count = time.monotonic(), 0
     batches = (batch for _ in iter(lambda: time.monotonic() < started_s + ROUND_S, False))
     for matches in client.publish_stream(batches):
-        assert len(matches.handles) == match_count
+        assert matches.match_count == match_count
         event_count += BATCH_EVENTS
     rate = event_count / (time.monotonic() - started_s)
     return {
@@ -87,7 +87,7 @@ def main(subscription_count: int = 1_000_000) -> None:
     with Cluster(http="127.0.0.1:0") as cluster, cluster.client(timeout_s=120) as client:
         for first in range(0, rules.size, LOAD_STEP):
             client.subscribe_many(expressions(rules, first, min(first + LOAD_STEP, rules.size)))
-        match_count = len(client.publish(batch).handles)
+        match_count = client.publish(batch).match_count
         measure(client, batch, match_count)  # gives the tuner its sample
         client.tune_set("retune_interval_s", 3_600)
         await_generation(client, client.status()["generation"] + 1)
