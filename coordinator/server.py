@@ -21,6 +21,7 @@ from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
+from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
@@ -149,6 +150,7 @@ class Coordinator:
         self.registry.linter.real_clock = not config.injected_clock
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
+        self.activity = ActivityRecorder(self.scheduler.pool_manager)
         self.layouts = LayoutReports()
         self.tuner = TunerState(resources.owner, RebuildPolicy(config.retune_interval_s))
         self.self_check = SelfCheck(config.self_check_rows)
@@ -236,6 +238,7 @@ class Coordinator:
             multicast=self.multicast,
             carry_out=self.carry_out,
             quotas=self._accounts.publish_quotas,
+            activity=self.activity,
             release_chunk=self.building.sample_or_release,
         )
         self.change_handler = ChangeHandler(
@@ -382,7 +385,7 @@ class Coordinator:
         self.building.form_groups(now_s)
         self.maintenance.tick(now_s)
         self.refusals.tick(now_s)
-        self.publishing.activity.tick()
+        self.activity.tick()
         self.access.audit.tick(now_s)
 
     def _close(self) -> None:
@@ -454,9 +457,9 @@ class Coordinator:
             case Op.SEARCH:
                 return Reply(search(self.registry, self.store, header, who.scope))
             case Op.HISTORY:
-                return Reply(self.publishing.activity.history(who.scope.tenant, header.get("since", 0)))
+                return Reply(self.activity.history(who.scope.tenant, header.get("since", 0)))
             case Op.TAIL:
-                return Reply(self.publishing.activity.tail(who.scope.tenant, header.get("after", 0)))
+                return Reply(self.activity.tail(who.scope.tenant, header.get("after", 0)))
             case Op.STATUS:
                 return Reply(self._status_for(who))
             case Op.WHOAMI:
@@ -600,7 +603,7 @@ class Coordinator:
                     extra=event("restarting", child=f"worker {worker_idx}"),
                 )
                 self.resources.count.add("worker_restarts", 1)
-                self.publishing.activity.mark("restart", worker=worker_idx)
+                self.activity.mark("restart", worker=worker_idx)
                 self.resources.check_segments()
             self.carry_out(self.scheduler.worker_died(worker_idx, self.resources.task_of(worker_idx), now_s))
             return
@@ -643,7 +646,7 @@ class Coordinator:
                     self.publishing.divided(batch_no)
                 case todo.GenerationPublished(generation):
                     self.building.published(generation)
-                    self.publishing.activity.mark("swap", generation=generation)
+                    self.activity.mark("swap", generation=generation)
                 case todo.UnlinkSegment(segment):
                     unlink_segment(segment)
                     self.building.unlinked(segment)

@@ -59,11 +59,11 @@ class PublishHandler:
     delivery: Dispatcher
     multicast: Multicast
     quotas: PublishQuotas
+    activity: ActivityRecorder
     carry_out: CarryOut
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
 
     def __post_init__(self) -> None:
-        self.activity = ActivityRecorder(self.scheduler.pool_manager)
         self.latency = LatencyHistogram()
         self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
