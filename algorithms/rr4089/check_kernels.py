@@ -41,6 +41,12 @@ EVENTS_COUNTED, CHECKED, VISITED, LOOKED_UP = range(4)
 """Counters: events, subscriptions checked, accesses visited, tables looked up."""
 
 
+@leaf
+def _is_set(words: I4, flags: U1, at: int) -> bool:
+    """Test the predicate at ``words[at]``. Unsigned indices spare Numba's check for negative ones."""
+    return flags[np.uint32(words[np.uint64(at)])] != 0
+
+
 def _holds(size: int) -> Any:
     """Return a leaf that tests the first `size` predicates of an entry."""
     if size == 0:
@@ -55,7 +61,7 @@ def _holds(size: int) -> Any:
 
     @leaf
     def all_hold(words: I4, flags: U1, at: int, stride: int) -> bool:
-        return before(words, flags, at, stride) and flags[words[at + last * stride]] != 0
+        return before(words, flags, at, stride) and _is_set(words, flags, at + last * stride)
 
     return all_hold
 
@@ -69,7 +75,7 @@ def _loop(size: int) -> Any:
         start, stride, first, stop = bounds
         for entry in range(start + first, start + stop):
             if holds(words, flags, entry, stride):
-                found[count] = words[entry + size * stride]
+                found[count] = words[np.uint64(entry + size * stride)]
                 count += 1
         return count
 
@@ -85,10 +91,10 @@ def generic(words: I4, flags: U1, bounds: tuple[int, int, int, int], size: int, 
     start, stride, first, stop = bounds
     for entry in range(start + first, start + stop):
         at, end = entry, entry + size * stride
-        while at < end and flags[words[at]] != 0:
+        while at < end and _is_set(words, flags, at):
             at += stride
         if at >= end:
-            found[count] = words[end]
+            found[count] = words[np.uint64(end)]
             count += 1
     return count
 
@@ -128,6 +134,8 @@ def _any_size(
     words: I4, flags: U1, cluster: tuple[int, int, int], rest: int, columns: int, found: I8, count: int
 ) -> int:
     start, stride, size = cluster
+    if columns == 0:
+        return generic(words, flags, (start, stride, 0, size), rest, found, count)
     for first in range(0, size, UNFOLD):
         stop = min(first + UNFOLD, size)
         count = generic(words, flags, (start, stride, first, stop), rest, found, count)
@@ -198,10 +206,10 @@ def check_rows(words: I4, flags: U1, size: int, rest: int, found: I8) -> int:
     for entry in range(size):
         at = entry * (rest + 1)
         end = at + rest
-        while at < end and flags[words[at]] != 0:
+        while at < end and _is_set(words, flags, at):
             at += 1
         if at == end:
-            found[count] = words[end]
+            found[count] = words[np.uint64(end)]
             count += 1
     return count
 
