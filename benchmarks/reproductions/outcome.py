@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 Scale: TypeAlias = Literal["small", "paper"]
 SCALES: tuple[Scale, ...] = ("small", "paper")
 Note: TypeAlias = Callable[[str], None]
+Lines: TypeAlias = list[dict[str, Any]]
 
 
 class Claim(NamedTuple):
@@ -22,11 +24,18 @@ class Claim(NamedTuple):
     says : str
     holds_when : str
         What decides it.
+    caveat : str
+        Limits of the verdict that a reader must know.
     """
 
     where: str
     says: str
     holds_when: str
+    caveat: str = ""
+
+    def columns(self) -> dict[str, str]:
+        """Return the claim as columns of a CSV."""
+        return {"where": self.where, "says": self.says, "holds when": self.holds_when}
 
 
 class Verdict(NamedTuple):
@@ -36,15 +45,16 @@ class Verdict(NamedTuple):
     ----------
     claim : str
         Its id.
-    verdict : {"holds", "fails", "not decided"}
+    verdict : {"holds", "fails", "inconclusive", "not decided"}
+        Inconclusive: within timing noise (`noise`). Not decided: this run cannot test the claim.
     ours : str
         Our figures.
     why : str
-        Why it fails, or cannot be decided; or what else there is to know.
+        Explains any verdict but "holds". Causes are labelled "Measured" or "Conjecture".
     """
 
     claim: str
-    verdict: Literal["holds", "fails", "not decided"]
+    verdict: Literal["holds", "fails", "inconclusive", "not decided"]
     ours: str
     why: str = ""
 
@@ -77,16 +87,38 @@ class Experiment(NamedTuple):
         Of its paper.
     about : str
         One line.
+    timed_verdicts : callable, optional
+        Derives the verdicts that depend on times from the CSV lines, assuming that any untimed conditions
+        outside the CSV hold. Used to test their sensitivity to noise.
     """
 
     run: Callable[[Scale, Note], Outcome]
     claims: Mapping[str, Claim]
     about: str
+    timed_verdicts: Callable[[Lines], Sequence[Verdict]] | None = None
 
 
-def decided(claim: str, holds: bool, ours: str, why: str = "") -> Verdict:
-    """Return a verdict on a claim whose condition was looked at; `why` belongs to a failure."""
-    return Verdict(claim, "holds" if holds else "fails", ours, "" if holds else why)
+def decided(claim: str, holds: bool, ours: str, why: str = "", *, measured: str = "") -> Verdict:
+    """Return a verdict. A failure is explained by what this run `measured`, and by the conjecture `why`."""
+    if holds:
+        return Verdict(claim, "holds", ours)
+    causes = {"Measured": measured, "Conjecture": why}
+    return Verdict(
+        claim, "fails", ours, " ".join(f"{kind}: {text}." for kind, text in causes.items() if text)
+    )
+
+
+def read_lines(path: Path) -> Lines:
+    """Read a CSV of `write_lines`, restoring numbers and booleans."""
+    with path.open(newline="") as file:
+        return [{name: _parsed(text) for name, text in line.items()} for line in csv.DictReader(file)]
+
+
+def _parsed(text: str) -> Any:
+    for number in (int, float):
+        with suppress(ValueError):
+            return number(text)
+    return {"True": True, "False": False}.get(text, text)
 
 
 def write_lines(path: Path, lines: Sequence[Mapping[str, Any]]) -> None:
@@ -109,12 +141,11 @@ def write_outcome(
     verdicts = [
         {
             "claim": one.claim,
-            "where": claims[one.claim].where,
-            "says": claims[one.claim].says,
-            "holds when": claims[one.claim].holds_when,
+            **claims[one.claim].columns(),
             "verdict": one.verdict,
             "ours": one.ours,
             "why": one.why,
+            "caveat": claims[one.claim].caveat,
         }
         for one in outcome.verdicts
     ]
@@ -123,7 +154,7 @@ def write_outcome(
 
 
 def canvas(rows: int, columns: int, title: str) -> tuple[Any, Any, Any]:
-    """Return pyplot, a figure and its axes, float the axes in a grid; for PNG files, without a display."""
+    """Return pyplot, a figure and its grid of axes; needs no display."""
     import matplotlib
 
     matplotlib.use("Agg")
