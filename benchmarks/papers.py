@@ -18,17 +18,21 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from pubsub_cluster.benchmarks.record import RESULTS, facts, read
+from pubsub_cluster.benchmarks.record import RESULTS, commit, facts, read
 from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
 from pubsub_cluster.benchmarks.reproductions.outcome import SCALES
 
 FIELDS = (
     "claim",
+    "where",
+    "says",
+    "holds when",
     "experiment",
     "scale",
     "verdict",
     "ours",
     "why",
+    "caveat",
     "date",
     "commit",
     "cpu",
@@ -38,6 +42,8 @@ FIELDS = (
     "numba",
     "load",
 )
+ONE_SWEEP = ("rr4089-3a", "rr4089-3c", "rr4089-3d")
+"""These share their measurements when they run in one process."""
 
 
 def kept(name: str, scale: str, verdicts: Sequence[dict[str, str]]) -> list[dict[str, str]]:
@@ -48,13 +54,23 @@ def kept(name: str, scale: str, verdicts: Sequence[dict[str, str]]) -> list[dict
 
 
 def keep(lines: Sequence[dict[str, str]]) -> None:
-    """Write lines into ``claims.csv`` in place of those on the same claims."""
+    """Write lines into ``claims.csv`` in place of those on the same claims; refresh all claim texts."""
     claims = {line["claim"] for line in lines}
     everything = [line for line in read("claims") if line["claim"] not in claims] + list(lines)
+    for line in everything:
+        claim = FIGURES[line["experiment"]].claims[line["claim"]]
+        line.update(claim.columns(), caveat=claim.caveat)
     with (RESULTS / "claims.csv").open("w", newline="") as file:
         writer = csv.DictWriter(file, FIELDS, restval="", extrasaction="ignore")
         writer.writeheader()
         writer.writerows(sorted(everything, key=lambda line: line["claim"]))
+
+
+def _record(name: str, scale: str, folder: Path) -> None:
+    with (folder / f"{name}-verdicts.csv").open(newline="") as file:
+        keep(kept(name, scale, list(csv.DictReader(file))))
+    (RESULTS / "papers").mkdir(exist_ok=True)
+    shutil.copy(folder / f"{name}.csv", RESULTS / "papers" / f"{name}.csv")
 
 
 def main() -> int:
@@ -68,19 +84,24 @@ def main() -> int:
     unknown = set(asked.figures) - set(FIGURES)
     if unknown:
         parser.error(f"there is no experiment {', '.join(sorted(unknown))}; there are {', '.join(FIGURES)}")
-    failed = []
+    if asked.keep and commit().endswith(("-dirty", "unknown")):
+        parser.error("--keep records the commit, so it needs a checkout without uncommitted code")
+    runs: dict[str, list[str]] = {}
     for name in asked.figures or FIGURES:
+        runs.setdefault(ONE_SWEEP[0] if name in ONE_SWEEP else name, []).append(name)
+    failed = []
+    for names in runs.values():
         begin = time.monotonic()
-        command = [sys.executable, "-m", "pubsub_cluster.cli", "reproduce", name, "--scale", asked.scale]
+        command = [sys.executable, "-m", "pubsub_cluster.cli", "reproduce", *names, "--scale", asked.scale]
         done = subprocess.run([*command, "--out", str(asked.out)], check=False)
-        print(f"{name}: {time.monotonic() - begin:.0f} s, exit status {done.returncode}", flush=True)
+        print(
+            f"{' '.join(names)}: {time.monotonic() - begin:.0f} s, exit status {done.returncode}", flush=True
+        )
         if done.returncode:
-            failed.append(name)
+            failed += names
         elif asked.keep:
-            with (asked.out / f"{name}-verdicts.csv").open(newline="") as file:
-                keep(kept(name, asked.scale, list(csv.DictReader(file))))
-            (RESULTS / "papers").mkdir(exist_ok=True)
-            shutil.copy(asked.out / f"{name}.csv", RESULTS / "papers" / f"{name}.csv")
+            for name in names:
+                _record(name, asked.scale, asked.out)
     if failed:
         sys.stderr.write(f"failed: {', '.join(failed)}\n")
     return 1 if failed else 0

@@ -73,6 +73,8 @@ def reproduce(
             continue
         for one in verdicts:
             click.echo(f"{one.claim}  {one.verdict}: {one.ours}" + (f" ({one.why})" if one.why else ""))
+            if caveat := FIGURES[name].claims[one.claim].caveat:
+                click.echo(f"  {caveat}")
         click.echo(f"{name}: " + ", ".join(files))
     if as_json:
         emit_json(reports)

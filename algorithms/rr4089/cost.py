@@ -10,8 +10,8 @@ from pubsub_cluster.tuner.model.constants import CostConstants
 class Costs(NamedTuple):
     """Cost model constants, in units of one subscription check.
 
-    The report gives no values. Ours reflect the cache lines that each step reads; the experiment
-    ``rr4089-kernels`` measures the actual costs.
+    The report gives no values. Ours are rounded from the experiment ``rr4089-kernels``: a check takes about
+    1 ns, and a lookup that reaches a cluster 100 ns or more.
 
     Attributes
     ----------
@@ -26,7 +26,7 @@ class Costs(NamedTuple):
     """
 
     retrieving: float = 2.0
-    hashing: float = 30.0
+    hashing: float = 100.0
     per_attribute: float = 3.0
     predicate: float = 0.02
     table_bytes: float = 64.0

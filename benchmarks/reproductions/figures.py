@@ -6,6 +6,8 @@ from pathlib import Path
 
 from pubsub_cluster.benchmarks.reproductions.htree import experiments as htree
 from pubsub_cluster.benchmarks.reproductions.lesub import experiments as lesub
+from pubsub_cluster.benchmarks.reproductions.mechanisms import check_mechanisms
+from pubsub_cluster.benchmarks.reproductions.noise import reviewed
 from pubsub_cluster.benchmarks.reproductions.outcome import Experiment, Note, Scale, Verdict, write_outcome
 from pubsub_cluster.benchmarks.reproductions.riabov import experiments as riabov
 from pubsub_cluster.benchmarks.reproductions.rr4089 import experiments as rr4089
@@ -24,4 +26,8 @@ def reproduce(name: str, scale: Scale, folder: Path, note: Note) -> tuple[list[V
     """Run an experiment and write it down; return its verdicts and the files."""
     experiment = FIGURES[name]
     outcome = experiment.run(scale, note)
+    lines = [dict(line) for line in outcome.lines]
+    check_mechanisms(name, lines)
+    if experiment.timed_verdicts:
+        outcome = outcome._replace(verdicts=reviewed(outcome.verdicts, lines, experiment.timed_verdicts))
     return list(outcome.verdicts), write_outcome(name, outcome, experiment.claims, folder)

@@ -7,6 +7,7 @@ integers in int16, so 5 million subscriptions of 25 ranges take 750 MB. The unif
 built to match a subscription.
 
 "Mean 0.5 and scale 2" of Pareto are read as x_m = 0.5 and alpha = 2; a quarter lies above 1 and counts as 1.
+`UNCLIPPED` is the other reading, in which those ranges lie beyond the events.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ from pubsub_cluster.language.arrays import F8, I2
 
 NORMAL_MEAN, NORMAL_VARIANCE = 0.5, 0.02
 PARETO_LEAST, PARETO_ALPHA = 0.5, 2.0
+UNCLIPPED = "pareto, unclipped"
+UNCLIPPED_CODES = 2 * RESOLUTION
+"""All that int16 holds. Larger values would fall into the same cell as the last, converted or not."""
 
 
 def even_share(value: float) -> float:
@@ -46,13 +50,15 @@ SHARES: dict[str, Callable[[float], float]] = {
     "uniform": even_share,
     "normal": normal_share,
     "pareto": pareto_share,
+    UNCLIPPED: pareto_share,
 }
 
 
 def share_below(distribution: str) -> F8:
-    """Return F at the upper edge of each value: float64[RESOLUTION]."""
+    """Return F at the upper edge of each value that a range can have."""
     share = SHARES[distribution]
-    return np.array([share((code + 1) / RESOLUTION) for code in range(RESOLUTION)])
+    codes = UNCLIPPED_CODES if distribution == UNCLIPPED else RESOLUTION
+    return np.array([share((code + 1) / RESOLUTION) for code in range(codes)])
 
 
 @dataclass(frozen=True)
@@ -70,7 +76,7 @@ class RangeWorkload:
         w, of a domain of 1.
     zipf : float
         a: attribute number i is chosen with weight (i + 1)^-a; 0: evenly.
-    values : {"uniform", "normal", "pareto"}
+    values : {"uniform", "normal", "pareto", "pareto, unclipped"}
         Of centres.
     is_random_width : bool
         Both ends are drawn evenly; `width` and `values` say nothing then.
@@ -129,6 +135,7 @@ class RangeWorkload:
         if self.values == "uniform":
             even = draw.below(word, RESOLUTION - width)
             return attribute, even, even + width
-        lo = np.searchsorted(share_below(self.values), draw.uniform(word)) - width // 2
+        below = share_below(self.values)
+        lo = np.searchsorted(below, draw.uniform(word)) - width // 2
         hi = lo + width
-        return attribute, np.maximum(lo, 0), np.minimum(hi, RESOLUTION - 1)
+        return attribute, np.maximum(lo, 0), np.minimum(hi, len(below) - 1)

@@ -30,6 +30,7 @@ from pubsub_cluster.benchmarks.reproductions.htree.measure import (
     timed,
 )
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -115,6 +116,11 @@ def run_constraints(scale: Scale, note: Note) -> Outcome:
     return Outcome(lines, _constraints_verdicts(lines, SIZE[scale]), partial(_draw_constraints, lines))
 
 
+def timed_constraints(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return _constraints_verdicts(lines, lines[0]["subscriptions"])
+
+
 def _times(lines: list[dict[str, Any]], name: str) -> list[float]:
     return [line["us per event"] for line in of(lines, name)]
 
@@ -171,6 +177,11 @@ def run_rca(scale: Scale, note: Note) -> Outcome:
             partial_share[constraints] = found.partial_share
         note(f"figure 7: {constraints} constraints")
     return Outcome(lines, _rca_verdicts(lines, partial_share, SIZE[scale]), partial(_draw_rca, lines))
+
+
+def timed_rca(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return _rca_verdicts(lines, dict.fromkeys(RCA_TAMA, 1.0), lines[0]["subscriptions"])
 
 
 def _lookup_text(tree: dict[str, Any]) -> str:
@@ -250,6 +261,11 @@ def run_zipf(scale: Scale, note: Note) -> Outcome:
     return Outcome(lines, _zipf_verdicts(lines, compared, size), partial(_draw_zipf, lines))
 
 
+def timed_zipf(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return _zipf_verdicts(lines, dict.fromkeys(("popular", "random", "rare"), 0.0), lines[0]["subscriptions"])
+
+
 def choices(workload: RangeWorkload, load: Load) -> dict[str, float]:
     """Return candidates per event of an index on popular, random and rare attributes (HTREE-40)."""
     ranges = workload.ranges()
@@ -298,7 +314,8 @@ def _zipf_verdicts(lines: list[dict[str, Any]], compared: dict[str, float], size
             LARGE,
             best >= 500,
             f"{every}; {wide_ratio:.1f} at k = {MOST_CONSTRAINTS}, n = {wide[0]['subscriptions']:,}",
-            "as HTREE-29; Tama with 200 constraints and 5,000,000 subscriptions would take 40 GB",
+            "our array-based Tama is faster than the paper's; the ratio may also be higher with 200 "
+            "constraints at 5 million, where Tama would need 40 GB",
         ),
         decided(
             "HTREE-40",

@@ -142,8 +142,7 @@ def _cells() -> list[Verdict]:
             "HTREE-41",
             not (is_single and is_found),
             "figures 4 to 15 have W = 0.125 for w = 0.1; ranges as wide as W are found (HTREE-03)",
-            "W may be as small as the width itself, and the paper's own experiments have 1.25 times the "
-            "width",
+            measured="ranges as wide as W fit one cell, and all their matches are found",
         ),
     ]
 

@@ -95,9 +95,9 @@ def plan_of(workload: RangeWorkload, ranges: Ranges, cells: int = CELLS, levels:
 
 def built(core: RangeCore, ranges: Ranges) -> Subject:
     """Build, and say how long that took."""
-    begin = time.perf_counter()
+    begin = time.thread_time()
     order = core.build(ranges)
-    return Subject(core, order, time.perf_counter() - begin)
+    return Subject(core, order, time.thread_time() - begin)
 
 
 def all_built(ranges: Ranges, plan: Plan) -> dict[str, Subject]:
@@ -144,9 +144,9 @@ def timed(
     found: dict[str, tuple[I8, I8]] = {}
     for _ in range(load.passes):
         for name, one in subjects.items():
-            begin = time.perf_counter()
+            begin = time.thread_time()
             rows = one.core.match(share[name])
-            times[name].append((time.perf_counter() - begin) / len(share[name]))
+            times[name].append((time.thread_time() - begin) / len(share[name]))
             event, row = rows.pairs()
             found[name] = event, one.order[row]
             if spread:
@@ -170,9 +170,9 @@ def event_times(core: RangeCore, values: Any, hits: I8) -> Any:
     found = np.zeros((2, len(values)))
     for kind, (most, events) in enumerate(((ALL, range(len(values))), (1, hits.tolist()))):
         for event in events:
-            begin = time.perf_counter()
+            begin = time.thread_time()
             core.match(values[event : event + 1], most)
-            found[kind, event] = time.perf_counter() - begin
+            found[kind, event] = time.thread_time() - begin
     return found
 
 
@@ -216,9 +216,9 @@ def lookup_us(plan: Plan, ranges: Ranges, values: Any) -> float:
     core.lists.heads[:] = core.lists.heads.copy()  # else all that is zero would be one page in the cache
     times = []
     for _ in range(3):
-        begin = time.perf_counter()
+        begin = time.thread_time()
         core.match(values)
-        times.append((time.perf_counter() - begin) / len(values))
+        times.append((time.thread_time() - begin) / len(values))
     return 1e6 * statistics.median(times)
 
 
@@ -243,9 +243,11 @@ def of(lines: Sequence[dict[str, Any]], name: str) -> list[dict[str, Any]]:
     return [line for line in lines if line["matcher"] == name]
 
 
-def at_size(claim: str, size: int, needed: int, holds: bool, ours: str, why: str) -> Verdict:
+def at_size(
+    claim: str, size: int, needed: int, holds: bool, ours: str, why: str = "", *, measured: str = ""
+) -> Verdict:
     """Return a verdict on a claim about a number of subscriptions, which a smaller one does not decide."""
     if size < needed:
         reason = f"the claim is about {needed:,} subscriptions, which the scale `paper` has"
         return Verdict(claim, "not decided", f"{ours}; at {size:,}", reason)
-    return decided(claim, holds, ours, why)
+    return decided(claim, holds, ours, why, measured=measured)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import statistics
 import time
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -51,6 +51,7 @@ from pubsub_cluster.benchmarks.workloads.htree_ranges import (
     PARETO_ALPHA,
     PARETO_LEAST,
     SHARES,
+    UNCLIPPED,
     RangeWorkload,
     share_below,
 )
@@ -63,13 +64,12 @@ NARROW = 0.02
 WIDTHS = (0.02, 0.04, 0.06, 0.08, 0.1)
 KNOTS = 1_024
 SKEWED = ("normal", "pareto")
-ROUNDS = 2
+CONVERTED = (*SKEWED, UNCLIPPED)
+ROUNDS = 7
 FEW = (1, 2, 3, 5)
 FEW_SIZE, FEW_EVENTS = 20_000, 100
 KS_SAMPLE, KS_CRITICAL = 20_000, 1.628
 PLANTED_EVERY = 20
-ANALYTIC = {"normal": (0.855, 855.0), "pareto": (0.868, 1_362.0)}
-"""What converting leaves of the candidates, and the buckets looked at then, by calculation."""
 
 
 def converted_axes(distribution: str) -> tuple[Axis, ...]:
@@ -84,7 +84,7 @@ def run_distributions(scale: Scale, note: Note) -> Outcome:
     for size in SIZES[scale]:
         lines += _distributions(size, LOADS[scale])
         note(f"figure 5: {size:,} subscriptions")
-    return Outcome(lines, _distribution_verdicts(lines), partial(_draw_distributions, lines))
+    return Outcome(lines, distribution_verdicts(lines), partial(_draw_distributions, lines))
 
 
 def _trees(size: int) -> dict[str, dict[str, Subject]]:
@@ -93,34 +93,52 @@ def _trees(size: int) -> dict[str, dict[str, Subject]]:
     for values in SHARES:
         ranges = RangeWorkload(size, width=NARROW, values=values).ranges()
         trees[values] = {"raw": built(HTreeCore(Plan(axes(range(LEVELS)), CELLS)), ranges)}
-        if values in SKEWED:
+        if values in CONVERTED:
             trees[values]["converted"] = built(HTreeCore(Plan(converted_axes(values), CELLS)), ranges)
     return trees
 
 
 def _distributions(size: int, load: Load) -> list[dict[str, Any]]:
     trees = _trees(size)
-    least: dict[tuple[str, str], Timing] = {}
+    rounds: dict[tuple[str, str], list[Timing]] = {}
     # Without planted events but the first: all trees see the same events.
     events = RangeWorkload(size, width=NARROW).events(load.events, load.events)
     for _ in range(ROUNDS):
         for values, mine in trees.items():
-            for how, timing in timed(mine, events, load).items():
-                least[values, how] = min(timing, least.get((values, how), timing))
+            for how, timing in timed(mine, events, load._replace(passes=1)).items():
+                rounds.setdefault((values, how), []).append(timing)
     lines = []
-    for (values, how), timing in least.items():
+    for (values, how), timings in rounds.items():
+        timing = sorted(timings)[ROUNDS // 2]
         subject = trees[values][how]
         looked, compared = counted(subject, events)
         workload = RangeWorkload(size, width=NARROW, values=values)
+        buckets, candidates = expected_work(workload, how == "converted", events)
         more = {
             "values": values,
             "converted": how == "converted",
             "buckets looked at": looked,
             "subscriptions compared": compared,
+            "buckets expected": buckets,
+            "subscriptions expected": candidates,
             "us to convert": _conversion_us(subject, events),
         }
         lines.append(line_of(workload, "H-Tree", timing, **more))
     return lines
+
+
+def expected_work(workload: RangeWorkload, is_converted: bool, events: Any) -> tuple[float, float]:
+    """Calculate buckets and candidates per event from the distribution that the generator draws from."""
+    below = share_below(workload.values)
+    chance = np.diff(below[:-1], prepend=0.0, append=1.0)  # the tails are clipped to the end values
+    segment = CELLS * (below if is_converted else (np.arange(len(below)) + 0.5) / RESOLUTION)
+    cell = np.clip(np.rint(segment).astype(np.int64) - 1, 0, CELLS - 2)
+    offset = segment[events[:, :LEVELS], None] - np.arange(CELLS - 1)
+    is_visited = (offset >= 0) & (offset <= 2)
+    constrained = workload.constrained / workload.attributes
+    kept = 1 - constrained + constrained * (is_visited @ np.bincount(cell, chance, CELLS - 1))
+    buckets = (is_visited.sum(axis=2) + 1).prod(axis=1)
+    return float(buckets.mean()), workload.subscriptions * float(kept.prod(axis=1).mean())
 
 
 def _conversion_us(subject: Subject, events: Any) -> float:
@@ -128,12 +146,13 @@ def _conversion_us(subject: Subject, events: Any) -> float:
     assert isinstance(subject.core, HTreeCore)
     times = []
     for _ in range(5):
-        begin = time.perf_counter()
+        begin = time.thread_time()
         subject.core.positions(events)
-        times.append(time.perf_counter() - begin)
+        times.append(time.thread_time() - begin)
     return 1e6 * statistics.median(times) / len(events)
 
 
+@cache
 def ks_statistic(distribution: str) -> float:
     """Return sqrt(n) times the greatest distance of F(X)'s distribution from the even one, X not clipped."""
     random = np.random.default_rng(15)
@@ -146,7 +165,8 @@ def ks_statistic(distribution: str) -> float:
     return math.sqrt(KS_SAMPLE) * float(max((rank[1:] - share).max(), (share - rank[:-1]).max()))
 
 
-def _distribution_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+def distribution_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+    """Derive the verdicts from the CSV lines."""
     size = max(line["subscriptions"] for line in lines)
     last = {(one["values"], one["converted"]): one for one in lines if one["subscriptions"] == size}
     even = last["uniform", False]
@@ -154,11 +174,16 @@ def _distribution_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
     left = {
         key: line["subscriptions compared"] / even["subscriptions compared"] for key, line in last.items()
     }
-    gain = {one: time_of[one, True] / time_of[one, False] for one in SKEWED}
-    saved = {one: left[one, True] / left[one, False] for one in SKEWED}
+    gain = {one: time_of[one, True] / time_of[one, False] for one in CONVERTED}
+    saved = {one: left[one, True] / left[one, False] for one in CONVERTED}
     looked = {one: last[one, True]["buckets looked at"] for one in SKEWED}
+    expected = {
+        one: last[one, True]["subscriptions expected"] / last[one, False]["subscriptions expected"]
+        for one in SKEWED
+    }
     is_near = all(
-        abs(saved[one] / ANALYTIC[one][0] - 1) <= 0.05 and abs(looked[one] / ANALYTIC[one][1] - 1) <= 0.1
+        abs(saved[one] / expected[one] - 1) <= 0.05
+        and abs(looked[one] / last[one, True]["buckets expected"] - 1) <= 0.1
         for one in SKEWED
     )
     cost = {one: last[one, True]["us to convert"] / last[one, True]["us per event"] for one in SKEWED}
@@ -173,8 +198,8 @@ def _distribution_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
                 f"{one}: time {time_of[one, False]:.2f} of uniform, candidates {left[one, False]:.2f}"
                 for one in SKEWED
             ),
-            "with even events the expected candidates are the same; fewer but longer buckets are read in "
-            "order",
+            "skew gives fewer, longer buckets, which are read sequentially",
+            measured=f"Pareto values give {left['pareto', False]:.2f} times the candidates of uniform ones",
         ),
         at_size(
             "HTREE-14",
@@ -182,12 +207,13 @@ def _distribution_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
             MILLION,
             gain["normal"] <= 0.94 and gain["pareto"] <= 0.9 and is_near,
             "; ".join(
-                f"{one}: time {gain[one]:.2f}, candidates {saved[one]:.3f}, buckets {looked[one]:.0f}"
+                f"{one}: time {gain[one]:.2f}, candidates {saved[one]:.3f} "
+                f"(expected {expected[one]:.3f}), buckets {looked[one]:.0f}"
                 for one in SKEWED
             ),
-            "the calculation, 0.868 for Pareto, has values above 1 keep their F(X); clipped, as the "
-            "reading says, a "
-            "quarter of the ranges share one cell of the converted axis",
+            measured=f"with Pareto values clipped to the domain, conversion leaves {saved['pareto']:.2f} "
+            f"of the candidates and {gain['pareto']:.2f} of the time; without clipping, "
+            f"{saved[UNCLIPPED]:.2f} and {gain[UNCLIPPED]:.2f}",
         ),
         decided(
             "HTREE-15",
@@ -239,7 +265,7 @@ def run_widths(scale: Scale, note: Note) -> Outcome:
         del subjects
         note(f"figure 10: width {width}")
     lines += [_few_constraints(constraints) for constraints in FEW]
-    return Outcome(lines, _width_verdicts(lines), partial(_draw_widths, _widths(lines)))
+    return Outcome(lines, width_verdicts(lines), partial(_draw_widths, _widths(lines)))
 
 
 def _wrong(subject: Subject, values: Any, matches: float) -> float:
@@ -266,7 +292,8 @@ def _widths(lines: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [line for line in lines if line["constraints"] not in FEW]
 
 
-def _width_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+def width_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+    """Derive the verdicts from the CSV lines."""
     size = lines[0]["subscriptions"]
     times = {
         name: [line["us per event"] for line in of(_widths(lines), name)]
@@ -286,7 +313,7 @@ def _width_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
             flat["H-Tree"] <= 1.3 and flat["Simple"] <= 1.2 and quality >= 0.9 and slope > 0,
             f"max / min: H-Tree {flat['H-Tree']:.2f}, Simple {flat['Simple']:.2f}; Tama R^2 = {quality:.3f}, "
             f"slope {slope:.0f} us; wrong candidates of Tama before they are verified: {rates}",
-            "a first range that is wider fails less often, so that a subscription takes more tests",
+            "a wider first range fails less often, so the scan makes more tests per subscription",
         ),
         at_size(
             "HTREE-28",

@@ -83,10 +83,11 @@ def run_sizes(scale: Scale, note: Note) -> Outcome:
             )
         note(f"figure 4: {size:,} subscriptions")
         del subjects
-    return Outcome(lines, _sizes_verdicts(lines), partial(_draw_sizes, lines))
+    return Outcome(lines, sizes_verdicts(lines), partial(_draw_sizes, lines))
 
 
-def _sizes_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+def sizes_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+    """Derive the verdicts from the CSV lines."""
     last = {name: of(lines, name)[-1] for name in ("Simple", "Tama", "H-Tree")}
     size = last["Simple"]["subscriptions"]
     sizes = [line["subscriptions"] for line in of(lines, "Simple")]
@@ -134,7 +135,8 @@ def _sizes_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
             LARGE,
             deviations["H-Tree"] < deviations["Simple"] < deviations["Tama"],
             f"sd (sd / mean): {by_mean}",
-            f"Tama's work, its counts, varies by {last['Tama']['sd / mean of counts']:.3f} of the mean",
+            "the scan does nearly the same work for every event, so its deviation is timing noise",
+            measured=f"Tama's work varies by only {last['Tama']['sd / mean of counts']:.1%} between events",
         ),
         at_size(
             "HTREE-42",
@@ -205,10 +207,11 @@ def run_levels(scale: Scale, note: Note) -> Outcome:
     settings = [(CELLS, levels) for levels in LEVELS_TRIED]
     for size in GROWN[scale]:
         lines += _grid(RangeWorkload(size, constrained=25), settings, GROWN_LOADS[scale], note)
-    return Outcome(lines, _levels_verdicts(lines), partial(_draw_levels, lines))
+    return Outcome(lines, levels_verdicts(lines), partial(_draw_levels, lines))
 
 
-def _levels_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+def levels_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+    """Derive the verdicts from the CSV lines."""
     size = max(line["subscriptions"] for line in lines)
     trees = [line for line in of(lines, "H-Tree") if line["subscriptions"] == size]
     tamas = [line for line in of(lines, "Tama") if line["subscriptions"] == size]
@@ -249,7 +252,7 @@ def _levels_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
             LARGE,
             bool(enough) and min(later) > 0.7,
             f"{within}; steps from there: {', '.join(f'{one:.2f}' for one in later)}",
-            "one more attribute leaves 0.63 of the candidates, which take most of the time at 5,000,000",
+            measured=f"each further attribute still removes at least {1 - max(left):.0%} of the candidates",
         ),
     ]
 
@@ -287,7 +290,7 @@ def run_cells(scale: Scale, note: Note) -> Outcome:
     workload = RangeWorkload(CELLS_SIZE[scale], constrained=25)
     settings = [(cells, CELLS_LEVELS) for cells in CELLS_TRIED]
     lines = _grid(workload, settings, GROWN_LOADS[scale], note)
-    return Outcome(lines, _cells_verdicts(lines), partial(_draw_cells, lines))
+    return Outcome(lines, cells_verdicts(lines), partial(_draw_cells, lines))
 
 
 def _refuses_three_cells() -> bool:
@@ -298,7 +301,8 @@ def _refuses_three_cells() -> bool:
     return False
 
 
-def _cells_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+def cells_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
+    """Derive the verdicts from the CSV lines."""
     trees = {line["cells"]: line for line in of(lines, "H-Tree")}
     tamas = {line["cells"]: line for line in of(lines, "Tama")}
     size = trees[8]["subscriptions"]

@@ -28,11 +28,13 @@ from pubsub_cluster.benchmarks.reproductions.htree.measure import (
     Subject,
     at_size,
     axes,
+    counted,
     line_of,
     of,
     timed,
 )
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -55,6 +57,8 @@ DELETE_LEVELS = (2, 4, 6, 8)
 DELETE_CELLS = 10
 ANY_COPIES = 1 << 16
 NAMES = ("Simple", "Tama", "H-Tree")
+INSERTION, CELLS_TIME = "us per insertion", "us to compute cells"
+ENTRIES, REPEATS = "index entries per subscription", "repeats skipped per event"
 DOMAIN = (0.0, float(RESOLUTION))
 Core: TypeAlias = SimpleCore | TamaCore | HTreeCore
 
@@ -85,54 +89,70 @@ def insertion_us(core: Core, lots: list[Ranges]) -> float:
     core.build(lots[0].first(0))
     if not isinstance(core, SimpleCore):
         core.lists.heads[:] = 0  # in memory from now on, as those of a matcher that has been in use
-    begin = time.perf_counter()
+    begin = time.thread_time()
     for lot in lots:
         core.insert(lot)
-    return 1e6 * (time.perf_counter() - begin) / sum(lot.rows for lot in lots)
+    return 1e6 * (time.thread_time() - begin) / sum(lot.rows for lot in lots)
 
 
-def _insertions(workload: RangeWorkload) -> dict[str, list[float]]:
-    """Return microseconds per insertion of each run, in turns, without the first run, which compiles."""
+def _cells_us(core: HTreeCore) -> float:
+    """Return the time per subscription to compute its cells, without storing anything."""
+    bucket = np.zeros(core.store.rows, np.int64)
+    work = np.zeros(LEVELS, np.int64), np.zeros(LEVELS, np.int64)
+    begin = time.thread_time()
+    h_tree_kernels.first_buckets(core.store.columns[:], core.index[:], work, bucket)
+    return 1e6 * (time.thread_time() - begin) / len(bucket)
+
+
+def _inserted(workload: RangeWorkload, name: str, core: Core, lots: list[Ranges], run: Any) -> dict[str, Any]:
+    """Fill a core and return its line of the CSV."""
+    took = insertion_us(core, lots)
+    entries = 0 if isinstance(core, SimpleCore) else int(core.lists.heads[:, 1].sum(dtype=np.int64))
+    return line_of(workload, name, run=run) | {
+        INSERTION: took,
+        ENTRIES: entries / workload.subscriptions,
+        CELLS_TIME: _cells_us(core) if isinstance(core, HTreeCore) else "",
+    }
+
+
+def _insertions(workload: RangeWorkload) -> Lines:
+    """Return a line per matcher and run, interleaved, without the first run, which compiles."""
     lots = _lots(doubles(workload.ranges()))
-    times: dict[str, list[float]] = {name: [] for name in NAMES}
-    for run in range(RUNS + 1):
-        for name, core in _cores().items():
-            took = insertion_us(core, lots)
-            if run:
-                times[name].append(took)
-    return times
-
-
-def _insertion_lines(workload: RangeWorkload, times: dict[str, list[float]]) -> list[dict[str, Any]]:
-    return [
-        line_of(workload, name, run=run, **_insertion_of(took))
-        for name, mine in times.items()
-        for run, took in enumerate(mine)
+    lines = [
+        _inserted(workload, name, core, lots, run)
+        for run in range(-1, RUNS)
+        for name, core in _cores().items()
     ]
+    return lines[len(NAMES) :]
 
 
-def _insertion_of(took: float) -> dict[str, Any]:
-    return {"us per insertion": took}
+def _median(lines: Lines, name: str, column: str) -> float:
+    return float(np.median([line[column] for line in of(lines, name)]))
 
 
 def run_insertion(scale: Scale, note: Note) -> Outcome:
     """Figure 12: narrow subscriptions."""
-    workload = RangeWorkload(INSERTED[scale])
-    times = _insertions(workload)
-    middle = {name: float(np.median(mine)) for name, mine in times.items()}
-    tree, tama = middle["H-Tree"] / middle["Simple"], middle["Tama"] / middle["Simple"]
+    lines = _insertions(RangeWorkload(INSERTED[scale]))
+    note(f"figure 12: {INSERTED[scale]:,} insertions, {RUNS} runs")
+    return Outcome(
+        lines, insertion_verdicts(lines), partial(_draw_insertion, lines, "fixed widths (HTREE figure 12)")
+    )
+
+
+def insertion_verdicts(lines: Lines) -> list[Verdict]:
+    """Derive HTREE-32 from the CSV lines."""
+    simple, tama, tree = (_median(lines, name, INSERTION) for name in NAMES)
     verdict = decided(
         "HTREE-32",
-        tree <= 1.15 and 1.4 <= tama <= 4,
-        f"median of {RUNS} runs: {middle['Simple']:.2f} us for Simple; H-Tree / Simple = {tree:.2f}, "
-        f"Tama / Simple = {tama:.1f}",
-        "content is copied in lots at the speed of memory, so the index shows: for H-Tree a bucket "
-        "somewhere in "
-        "134 MB, for Tama about 190 lists a subscription",
+        tree / simple <= 1.15 and 1.4 <= tama / simple <= 4,
+        f"median of {RUNS} runs: {simple:.2f} us for Simple; H-Tree / Simple = {tree / simple:.2f}, "
+        f"Tama / Simple = {tama / simple:.1f}",
+        "the paper's times include a large cost per subscription that all three matchers share",
+        measured=f"storing a subscription in bulk takes {simple:.2f} us; computing its cells alone takes "
+        f"{_median(lines, 'H-Tree', CELLS_TIME):.2f} us, and Tama writes "
+        f"{_median(lines, 'Tama', ENTRIES):.0f} index entries",
     )
-    lines = _insertion_lines(workload, times)
-    note(f"figure 12: {workload.subscriptions:,} insertions, {RUNS} runs")
-    return Outcome(lines, [verdict], partial(_draw_insertion, lines, "fixed widths (HTREE figure 12)"))
+    return [verdict]
 
 
 def _draw_insertion(lines: list[dict[str, Any]], title: str, path: Path) -> None:
@@ -154,38 +174,56 @@ def _draw_insertion(lines: list[dict[str, Any]], title: str, path: Path) -> None
 def run_random_widths(scale: Scale, note: Note) -> Outcome:
     """Figure 13: subscriptions whose ranges have both ends drawn."""
     small = RangeWorkload(INSERTED[scale] // 10, is_random_width=True)
-    times = _insertions(small)
-    lines = _insertion_lines(small, times)
+    lines = [line | {"subscriptions compared": "", REPEATS: ""} for line in _insertions(small)]
     note(f"figure 13: {small.subscriptions:,} insertions, {RUNS} runs")
     workload = RangeWorkload(RANDOM_INSERTED[scale], is_random_width=True)
     ranges = doubles(workload.ranges())
     lots = _lots(ranges)
     cores = _cores()
     del cores["Tama"]
-    took = {name: insertion_us(core, lots) for name, core in cores.items()}
-    lines += [line_of(workload, name, run="", **_insertion_of(one)) for name, one in took.items()]
+    large = {name: _inserted(workload, name, core, lots, "") for name, core in cores.items()}
     subjects = {name: Subject(core, np.arange(ranges.rows), 0.0) for name, core in cores.items()}
     values = workload.events(20, 20).astype(np.float64)
-    timings = timed(subjects, values, Load(20, 20, 2), ranges)
+    timings = timed(subjects, values, Load(20, 20, 5), ranges)
     tree = subjects["H-Tree"].core
     assert isinstance(tree, HTreeCore)
-    copies = int(tree.lists.heads[:, 1].sum(dtype=np.int64)) / ranges.rows
-    note(f"figure 13: {ranges.rows:,} insertions, {copies:.0f} copies each")
+    distinct = counted(subjects["H-Tree"], values)[1]
+    tree.has_copies = False  # compare every copy, to count them
+    work = {
+        "Simple": (ranges.rows, 0.0),
+        "H-Tree": (distinct, counted(subjects["H-Tree"], values)[1] - distinct),
+    }
+    for name, (compared, repeats) in work.items():
+        lines.append(
+            large[name]
+            | line_of(workload, name, timings[name])
+            | {"subscriptions compared": compared, REPEATS: repeats}
+        )
+    note(f"figure 13: {ranges.rows:,} insertions")
+    return Outcome(
+        lines,
+        random_width_verdicts(lines),
+        partial(_draw_insertion, lines[:-2], "random widths (HTREE figure 13)"),
+    )
+
+
+def random_width_verdicts(lines: Lines) -> list[Verdict]:
+    """Derive HTREE-33 from the CSV lines."""
+    *runs, simple, tree = lines
+    times = {name: [line[INSERTION] for line in of(runs, name)] for name in NAMES}
     spread = {name: float(np.std(mine) / np.mean(mine)) for name, mine in times.items()}
-    slower, faster = took["H-Tree"] / took["Simple"], timings["Simple"].us / timings["H-Tree"].us
+    slower, faster = tree[INSERTION] / simple[INSERTION], simple["us per event"] / tree["us per event"]
     verdict = at_size(
         "HTREE-33",
-        ranges.rows,
+        tree["subscriptions"],
         MILLION,
         slower <= 2 and faster >= 2 and max(spread, key=lambda name: spread[name]) == "Tama",
         f"insertion H-Tree / Simple = {slower:.1f}; matching Simple / H-Tree = {faster:.2f}; "
-        f"{copies:.0f} copies; "
         "sd / mean of runs " + ", ".join(f"{name} {one:.3f}" for name, one in spread.items()),
-        "ranges of any width have about three pieces on each indexed attribute, and their product is "
-        "stored and "
-        "searched",
+        measured=f"the paper's splitting rule stores {tree[ENTRIES]:.0f} copies of a subscription; an event "
+        f"compares {tree['subscriptions compared']:,.0f} subscriptions and skips {tree[REPEATS]:,.0f} copies",
     )
-    return Outcome(lines, [verdict], partial(_draw_insertion, lines[:-2], "random widths (HTREE figure 13)"))
+    return [verdict]
 
 
 def run_deletion(scale: Scale, note: Note) -> Outcome:
@@ -211,6 +249,11 @@ def run_deletion(scale: Scale, note: Note) -> Outcome:
     return Outcome(lines, _deletion_verdicts(lines, is_bounded, ranges.rows), partial(_draw_deletion, lines))
 
 
+def timed_deletion(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return _deletion_verdicts(lines, True, lines[0]["subscriptions"])
+
+
 def _bucket_sizes(core: HTreeCore, gone: Any) -> float:
     """Return the mean length of the lists in which rows stand, before they are deleted."""
     rows = np.sort(gone.reshape(-1))
@@ -230,9 +273,9 @@ def _deletion_line(
     core.compared = 0
     took = []
     for rows in gone:
-        begin = time.perf_counter()
+        begin = time.thread_time()
         core.delete(rows)
-        took.append(1e6 * (time.perf_counter() - begin) / len(rows))
+        took.append(1e6 * (time.thread_time() - begin) / len(rows))
     compared = core.compared / gone.size
     return line_of(
         workload,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ from pubsub_cluster.algorithms.lesub.equality_preferred import EqualityPreferred
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -42,10 +44,10 @@ def one_by_one(catalogue: Conjunctions) -> list[Conjunctions]:
 
 def insertion_times(core: Core, more: list[Conjunctions]) -> float:
     """Return the mean time of an insertion (s); the subscriptions are removed again."""
-    begin = time.perf_counter()
+    begin = time.thread_time()
     for one in more:
         core.insert(one)
-    took = time.perf_counter() - begin
+    took = time.thread_time() - begin
     for one in more:
         core.delete(int(one.owner[0]))
     return took / len(more)
@@ -90,19 +92,31 @@ def run(scale: Scale, note: Note) -> Outcome:
         everything = LeSubscribe(size + INSERTED).conjunctions()
         more = one_by_one(conjunctions_at(everything, np.arange(size + INSERTED) >= size))
         cores = {name: make() for name, make in CORES.items()}
-        for core in cores.values():
+        before = {}
+        for name, core in cores.items():
             core.build(conjunctions_at(everything, np.arange(size + INSERTED) < size))
+            before[name] = core.bytes
             insertion_times(core, more[:2])
         times: dict[str, list[float]] = {name: [] for name in CORES}
         for _ in range(ROUNDS):
             for name, core in cores.items():
                 times[name].append(insertion_times(core, more))
         lines += [
-            {"subscriptions": size, "matcher": name, "us per insertion": 1e6 * min(mine)}
+            {
+                "subscriptions": size,
+                "matcher": name,
+                "us per insertion": 1e6 * statistics.median(mine),
+                "bytes added": cores[name].bytes - before[name],
+            }
             for name, mine in times.items()
         ]
         note(f"{size:,} subscriptions")
     return Outcome(lines, [_incremental(SIZES[scale][0]), _times(lines)], partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return [_times(lines)]
 
 
 def _incremental(size: int) -> Verdict:

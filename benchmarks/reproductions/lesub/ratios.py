@@ -10,6 +10,7 @@ import numpy as np
 
 from pubsub_cluster.benchmarks.reproductions.lesub.cores import CORES, built, measured
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -62,7 +63,12 @@ def run(scale: Scale, note: Note) -> Outcome:
         made = LeSubscribe(size, strings=10, numbers=0, string_values=10_000)
         lines += lines_of("equality only", made, size, (PREFERRED, QUARANTINING))
     note("equality only")
-    return Outcome(lines, [*_ratio(lines), _domain(lines), _equality_only(lines)], partial(_draw, lines))
+    return Outcome(lines, timed_verdicts(lines), partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return [*_ratio(lines), _domain(lines), _equality_only(lines)]
 
 
 def _of(lines: list[dict[str, Any]], figure: str, matcher: str, what: str) -> Any:

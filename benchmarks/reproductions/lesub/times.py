@@ -28,6 +28,7 @@ from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.lesub.cores import CORES, built, measured
 from pubsub_cluster.benchmarks.reproductions.lesub.work import Work
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -162,16 +163,23 @@ def run(scale: Scale, note: Note) -> Outcome:
         for line in lines[-len(CORES) :]:
             line["communication us per event"] = 1e6 * sent
         note(f"{size:,} subscriptions")
-    last = {line["matcher"]: line for line in lines[-len(CORES) :]}
     work = Work(catalogue, events, cores)
     fair = cores["fair-predicate"]
     assert isinstance(fair, FairPredicate)
     search, whole = phases(fair, events)
-    size = SIZES[scale][-1]
-    times = {name: line["us per event"] for name, line in last.items()}
     verdicts = [
         _agreement(all_agree()),
         *work.verdicts((whole - search) / whole),
+        *timed_verdicts(lines),
+    ]
+    return Outcome(lines, sorted(verdicts), partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    size = lines[-1]["subscriptions"]
+    times = {line["matcher"]: line["us per event"] for line in lines[-len(CORES) :]}
+    return [
         _order(times, size),
         decided(
             "LESUB-23",
@@ -181,7 +189,6 @@ def run(scale: Scale, note: Note) -> Outcome:
         ),
         _linear(lines),
     ]
-    return Outcome(lines, sorted(verdicts), partial(_draw, lines))
 
 
 def _agreement(wrong: list[str]) -> Verdict:

@@ -20,6 +20,7 @@ from pubsub_cluster.algorithms.lesub.gough import Gough
 from pubsub_cluster.algorithms.rr4089.counting import Counting
 from pubsub_cluster.benchmarks.reproductions.lesub.insertion import insertion_times, one_by_one
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -82,6 +83,11 @@ def run(scale: Scale, note: Note) -> Outcome:
     for name, core in cores.items():
         lines.append(line(name, SIZE, core.bytes, 1e6 * statistics.median(times[name])))
     return Outcome(lines, decide(lines, largest), lambda path: draw(lines, path))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return decide(lines, max(one["subscriptions"] for one in lines if one["matcher"] == "gough"))
 
 
 def decide(lines: list[Line], largest: int) -> list[Verdict]:

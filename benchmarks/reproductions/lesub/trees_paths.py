@@ -30,6 +30,7 @@ from pubsub_cluster.benchmarks.reproductions.lesub.trees_measures import (
     match_times,
 )
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -218,6 +219,11 @@ def run(scale: Scale, note: Note) -> Outcome:
     return Outcome(lines, [*_gough(lines), *_aguilera(lines)], lambda path: draw(lines, path))
 
 
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return _gough(lines)
+
+
 def column(lines: Sequence[Line], about: str, matcher: str, name: str) -> list[float]:
     """Return what lines of one part and matcher say, in order."""
     return [float(one[name]) for one in lines if one["part"] == about and one["matcher"] == matcher]
@@ -255,10 +261,9 @@ def _gough(lines: Sequence[Line]) -> list[Verdict]:
             f"{max(one['most comparisons'] for one in mine)} comparisons, within the bounds: {is_bounded}; "
             f"time per event {', '.join(f'{t:.3f}' for t in times)} us at {sizes[0]:.0f} to {sizes[-1]:.0f} "
             f"subscriptions: slope {exponent:.2f} (the path alone {path:.2f}, its comparisons {steps:.2f})",
-            f"the tree grows from {nodes[0]:.0f} to {nodes[-1]:.0f} nodes, out of the caches: the slope of "
-            f"the path is {cached:.2f} where {REPEATED} events come again and again; and handing over "
-            f"matches ({matches[0]:.1f} to {matches[-1]:.1f} per event) is linear in subscriptions for any "
-            "matcher",
+            measured=f"the tree grows from {nodes[0]:,.0f} to {nodes[-1]:,.0f} nodes; the search's slope is "
+            f"{cached:.2f} when {REPEATED} repeated events keep their paths cached; matches per event grow "
+            f"from {matches[0]:.1f} to {matches[-1]:.1f}",
         ),
         decided(
             "LESUB-08",

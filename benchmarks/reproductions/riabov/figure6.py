@@ -151,11 +151,7 @@ def _forgy_best(found: dict[Case, list[Delivery]], means: Means) -> Verdict:
                 f"{reading}, C = {cells}: best in {best} of {len(cases)}, "
                 f"pairwise better in {pairwise_better} ({len(found[cases[0]])} seeds)"
             )
-    why = (
-        "started from the heaviest cells, which want much the same, Forgy rests in groups of more waste "
-        "than pairwise grouping makes, most of all where groups are few; A.3 too says that pairwise can be "
-        "better. Readings of the text that were tried: `benchmarks/reproductions/riabov/figure6.py`"
-    )
+    why = "the heaviest cells have similar subscribers, which gives Forgy a poor start"
     ours = f"decided by mean, C = {CELLS}; " + "; ".join(parts)
     return decided("RIABOV-14", is_held["mean", CELLS], ours, why)
 
@@ -261,7 +257,7 @@ def _spanning_tree(found: dict[Case, list[Delivery]], means: Means) -> Verdict:
         "RIABOV-20",
         is_held["mean"],
         "; ".join(parts),
-        "with `mean` Forgy, started from the heaviest cells, is worse in the others",
+        "Forgy starts from the heaviest cells and then often does worse than the spanning tree",
     )
 
 

@@ -24,6 +24,7 @@ from pubsub_cluster.algorithms.riabov import s_tree_packing as packing
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher, Tree, bounded
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -110,17 +111,17 @@ def greatest_depth(tree: Tree) -> int:
 
 def queries(name: str, workload: str, lo: Any, hi: Any, points: Any) -> dict[str, Any]:
     """Pack and query; return a line of the CSV."""
-    begin = time.perf_counter()
+    begin = time.thread_time()
     tree = PACKERS[name](lo, hi)
-    build_s = time.perf_counter() - begin
+    build_s = time.thread_time() - begin
     searcher = Searcher(tree)
     points = np.ascontiguousarray(points)
     searcher.places(points[:1])
     times = []
     for _ in range(PASSES):
-        begin = time.perf_counter()
+        begin = time.thread_time()
         stops, _, visited = searcher.places(points)
-        times.append((time.perf_counter() - begin) / len(points))
+        times.append((time.thread_time() - begin) / len(points))
     return {
         "matcher": name,
         "workload": workload,
@@ -221,6 +222,11 @@ def run(scale: Scale, note: Note) -> Outcome:
         decided("RIABOV-10", disjunctions_are_right(), "300 disjunctions of up to 4 ranges, 101 events"),
     ]
     return Outcome(lines, sorted(verdicts), partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return [_query_verdict(lines)]
 
 
 def _shape_verdicts(holds: dict[str, bool], is_broken: bool) -> list[Verdict]:

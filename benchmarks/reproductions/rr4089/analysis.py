@@ -19,6 +19,7 @@ from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.reference import candidates_of
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -208,12 +209,17 @@ def run(scale: Scale, note: Note) -> Outcome:
     verdicts.append(choice.metrics(size))
     note("maintenance")
     verdicts.append(choice.redistribution(ROUNDS))
-    linear, moved = choice.moves(4 * size)
-    verdicts += [linear, choice.thresholds(size)]
+    moved = choice.moves(4 * size)
+    verdicts += [choice.moves_verdict(moved), choice.thresholds(size)]
     note("schemas and semantics")
     verdicts += [schemas(DRAWN[scale]), semantics()]
     lines = [{"moves": count, "milliseconds": 1e3 * seconds} for count, seconds in moved]
     return Outcome(lines, verdicts, partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return [choice.moves_verdict([(line["moves"], line["milliseconds"] / 1e3) for line in lines])]
 
 
 def _draw(lines: list[dict[str, Any]], path: Path) -> None:

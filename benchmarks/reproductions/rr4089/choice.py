@@ -239,7 +239,7 @@ def w0_like(seed: int) -> Any:
     return type(w0(1))("small", 1_500, seed, attributes=8, domain=5, fixed="=", free=3)
 
 
-def moves(size: int) -> tuple[Verdict, list[tuple[int, float]]]:
+def moves(size: int) -> list[tuple[int, float]]:
     """RR-50: a table is there, and clusters of ever more subscriptions are redistributed to it."""
     found = []
     for share in (0.1, 0.2, 0.4, 0.6, 0.8, 1.0):
@@ -251,10 +251,15 @@ def moves(size: int) -> tuple[Verdict, list[tuple[int, float]]]:
         began = time.thread_time()
         (decision,) = core.maintenance.redistribute(everything)
         found.append((len(decision.moved), time.thread_time() - began))
+    return found
+
+
+def moves_verdict(found: list[tuple[int, float]]) -> Verdict:
+    """Decide RR-50 from the counts and seconds of `moves`."""
     linear = straight_line([one[0] for one in found], [one[1] for one in found])[2]
     each = found[-1][1] / max(found[-1][0], 1)
     ours = f"R^2 = {linear:.3f} over {found[0][0]:,} to {found[-1][0]:,} moves, {loads.us(each)} each"
-    return decided("RR-50", linear >= 0.9, ours, "the more, the less they are in caches"), found
+    return decided("RR-50", linear >= 0.9, ours, "larger moves miss the caches more often")
 
 
 def thresholds(size: int) -> Verdict:

@@ -48,6 +48,12 @@ class Times(NamedTuple):
     second: float
     checked: float
 
+    @classmethod
+    def from_line(cls, line: Mapping[str, Any]) -> Times:
+        """Read them from a line of a CSV."""
+        total, first, second = (line[name] / 1e6 for name in ("microseconds per event", "phase 1", "phase 2"))
+        return cls(total, first, second, line["checked per event"])
+
 
 def part_of(workload: FixedAndFree | Drift, first: int, stop: int) -> Conjunctions:
     """Return subscriptions [first, stop) of a workload, owned by their numbers."""
@@ -76,9 +82,9 @@ def load(core: TwoPhase, workload: FixedAndFree, first: int, stop: int) -> float
     seconds = 0.0
     for begin in range(first, stop, LOADED_AT_ONCE):
         more = part_of(workload, begin, min(begin + LOADED_AT_ONCE, stop))
-        began = time.perf_counter()
+        began = time.thread_time()
         core.insert(more)
-        seconds += time.perf_counter() - began
+        seconds += time.thread_time() - began
     return seconds
 
 
@@ -91,11 +97,11 @@ def prefetching(core: Propagation) -> Propagation:
 
 def compile_all(makers: Mapping[str, Callable[[], TwoPhase]]) -> None:
     """Have all kernels compiled."""
-    small = FixedAndFree("warm", 500, fixed="==", free=3)
+    small = FixedAndFree("warm", 10_000, fixed="==", free=3)
     for make in makers.values():
         core = make()
         core.insert(part_of(small, 0, 250))
-        core.build(part_of(small, 0, 500))
+        core.build(part_of(small, 0, 10_000))
         core.match(rows_of(small, 2))
         core.delete(0)
 
@@ -119,9 +125,9 @@ def timed(cores: Mapping[str, TwoPhase], events: Mapping[str, Any], passes: int)
             rows = events[name]
             core.seconds[:] = 0.0, 0.0
             core.counters[:] = 0
-            began = time.perf_counter()
+            began = time.thread_time()
             parts = [core.match(rows[at : at + EVENTS_AT_ONCE]) for at in range(0, len(rows), EVENTS_AT_ONCE)]
-            total = time.perf_counter() - began
+            total = time.thread_time() - began
             pairs = zip(parts[0][0].tolist(), parts[0][1].tolist(), strict=True)
             matches = sorted(pair for pair in pairs if pair[0] < fewest)
             assert expected is None or matches == expected, f"{name} finds other matches"

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -17,6 +17,7 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import WIDTH_MAX
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -25,16 +26,16 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
-from pubsub_cluster.benchmarks.reproductions.rr4089.drift import FROZEN
 
-ENTRIES = 1_000_000
+ENTRIES, LOOP_ENTRIES = 1_000_000, 100_000
+SECOND_COLUMN = "share of cache lines read in column 2"
 CLUSTERS = (10, 100, 1_000, 10_000, 100_000, 300_000, 1_000_000)
 TABLES = (5, 50, 100, 200, 300, 400, 500)
 TABLE_SIZES: dict[Scale, tuple[int, ...]] = {
     "small": (1_000, 30_000, 300_000),
     "paper": (1_000, 30_000, 300_000, 4_000_000),
 }
-PREDICATES, SELECTIVITY, PASSES = 1_120, 1 / 35, 7
+PREDICATES, SELECTIVITY, PASSES = 1_120, 1 / 35, 21
 ATTRIBUTES = 32
 
 
@@ -62,6 +63,12 @@ class Cluster:
         arguments = self.words, self.flags, self.shape, self.rest, prefetched, self.found, is_special
         assert hk.check_cluster(*arguments) == self.matching
 
+    def reads(self) -> Any:
+        """Return the entries and the cache lines that a pass reads of each column, int64[2, rest]."""
+        reads = np.zeros((2, self.rest), np.int64)
+        hk.count_reads(self.words, self.flags, self.shape, self.rest, reads)
+        return reads
+
     def by_rows(self) -> None:
         """Go through the rows."""
         assert hk.check_rows(self.rows, self.flags, self.shape[1], self.rest, self.found) == self.matching
@@ -72,17 +79,20 @@ def median_of(ways: Mapping[str, Callable[[], None]], repeats: int = 1) -> dict[
     found: dict[str, list[float]] = {name: [] for name in ways}
     for turn in range(PASSES + 1):
         for name, way in ways.items():
-            began = time.perf_counter()
+            began = time.thread_time()
             for _ in range(repeats):
                 way()
             if turn:
-                found[name].append((time.perf_counter() - began) / repeats)
+                found[name].append((time.thread_time() - began) / repeats)
     return {name: statistics.median(seconds) for name, seconds in found.items()}
 
 
-def look_up_time(widths: list[tuple[int, ...]], subscriptions: Conjunctions | None, values: int) -> float:
-    """Return the seconds per event of the second phase with some tables."""
-    core = Dynamic(FROZEN)
+def with_tables(
+    widths: list[tuple[int, ...]], subscriptions: Conjunctions | None = None, values: int = 35
+) -> tuple[Dynamic, Any]:
+    """Return a matcher with fixed tables, and events for it."""
+    core = Dynamic()
+    core.is_automatic = False
     core.adopt(widths)
     everything = [(attribute, value) for attribute in range(ATTRIBUTES) for value in range(values)]
     core.insert(
@@ -98,12 +108,21 @@ def look_up_time(widths: list[tuple[int, ...]], subscriptions: Conjunctions | No
     )
     random = np.random.default_rng(1)
     rows = random.integers(0, values, (1_000, ATTRIBUTES)).astype(np.float64)
-    times: list[float] = []
+    return core, rows
+
+
+def _look_up_lines(what: str, cases: Mapping[int, tuple[Dynamic, Any]]) -> Lines:
+    """Time the second phase of each case, interleaved."""
+    times: dict[int, list[float]] = {x: [] for x in cases}
     for _ in range(PASSES):
-        core.seconds[:] = 0.0, 0.0
-        core.match(rows)
-        times.append(core.seconds[1] / len(rows))
-    return statistics.median(times)
+        for x, (core, rows) in cases.items():
+            core.seconds[:], core.counters[:] = (0.0, 0.0), 0
+            core.match(rows)
+            times[x].append(core.seconds[1] / len(rows))
+    return [
+        _line(what, x, statistics.median(times[x]), core.counters[hk.LOOKED_UP] / len(rows))
+        for x, (core, rows) in cases.items()
+    ]
 
 
 def pairs(count: int) -> tuple[Conjunctions, int]:
@@ -124,108 +143,117 @@ def pairs(count: int) -> tuple[Conjunctions, int]:
     )
 
 
-Keep: TypeAlias = Callable[[str, float, float], float]
-"""``keep(what, x, seconds)`` writes a line down; returns the seconds."""
+def _line(what: str, x: int, seconds: float, operations: float, second_column: Any = "") -> dict[str, Any]:
+    """Return a line of the CSV; `operations` are predicate tests or table lookups."""
+    return {
+        "what": what,
+        "x": x,
+        "microseconds": 1e6 * seconds,
+        "operations": operations,
+        SECOND_COLUMN: second_column,
+    }
+
+
+def _loop_lines(cluster: Cluster, x: int, ways: Mapping[str, Callable[[], None]], repeats: int = 1) -> Lines:
+    tests, cache_lines = cluster.reads()
+    share = cache_lines[1] / cache_lines[0]
+    return [_line(what, x, seconds, tests.sum(), share) for what, seconds in median_of(ways, repeats).items()]
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Time loops and look-ups."""
-    lines: list[dict[str, Any]] = []
-
-    def keep(what: str, x: float, seconds: float) -> float:
-        lines.append({"what": what, "x": x, "microseconds": 1e6 * seconds})
-        return seconds
-
+    """Time loops and lookups."""
     note("loops over a cluster")
-    verdicts = _loops(keep)
-    note("look-ups in tables")
-    verdicts += _look_ups(scale, note, keep)
-    return Outcome(lines, verdicts, partial(_draw, lines))
+    lines = _loops()
+    note("lookups in tables")
+    lines += _look_ups(scale)
+    return Outcome(lines, verdicts(lines), partial(_draw, lines))
 
 
-def _loops(keep: Keep) -> list[Verdict]:
-    """Loops over one cluster: special and generic, columns and rows, and how far to ask ahead."""
-    generic = {}
+def _loops() -> Lines:
+    """Compare specialised and generic loops, columns and rows, prefetch depths and cluster sizes."""
+    lines = []
     for rest in (3, 5, 10):
-        cluster = Cluster(100_000, rest)
-        ways = {"special": partial(cluster.columns, 0), "generic": partial(cluster.columns, 0, False)}
-        times = median_of(ways, 5)
-        generic[rest] = keep("generic loop", rest, times["generic"]) / keep(
-            "special loop", rest, times["special"]
+        one = Cluster(LOOP_ENTRIES, rest)
+        ways = {"special loop": partial(one.columns, 0), "generic loop": partial(one.columns, 0, False)}
+        lines += _loop_lines(one, rest, ways, 5)
+    many, wide = Cluster(ENTRIES, 4), Cluster(ENTRIES, 10)
+    lines += _loop_lines(many, 4, {"columns": partial(many.columns, 0), "rows": many.by_rows})
+    lines += _loop_lines(
+        wide,
+        10,
+        {
+            "first 3 columns prefetched": partial(wide.columns, 3),
+            "all columns prefetched": partial(wide.columns, 11),
+        },
+    )
+    for size in CLUSTERS:
+        one = Cluster(size, 4)
+        lines += _loop_lines(one, size, {"cluster": partial(one.columns, 3)}, max(1, LOOP_ENTRIES // size))
+    return lines
+
+
+def _look_ups(scale: Scale) -> Lines:
+    """Time lookups by the width, number and size of tables."""
+    by_width = {
+        width: with_tables(
+            [tuple(sorted((at + step) % ATTRIBUTES for step in range(width))) for at in range(ATTRIBUTES)]
         )
-    many = Cluster(ENTRIES, 4)
-    by_layout = median_of({"columns": partial(many.columns, 0), "rows": many.by_rows})
-    reads = np.zeros((2, many.rest), np.int64)
-    hk.count_reads(many.words, many.flags, many.shape, many.rest, reads)
-    lines_of_column = -(-ENTRIES // hk.UNFOLD)
-    share = reads[1, 1] / lines_of_column
-    for name, seconds in by_layout.items():
-        keep(name, many.rest, seconds)
-    wide = Cluster(ENTRIES, 10)
-    ahead = median_of({"first 3": partial(wide.columns, 3), "all": partial(wide.columns, 11)})
-    some = keep("first 3 columns prefetched", 10, ahead["first 3"])
-    every = keep("all columns prefetched", 10, ahead["all"])
+        for width in range(1, WIDTH_MAX + 1)
+    }
+    schemas: list[tuple[int, ...]] = [(a, b) for a in range(ATTRIBUTES) for b in range(a + 1, ATTRIBUTES)]
+    schemas += [(a, a + 1, a + 2) for a in range(ATTRIBUTES - 2)]
+    return [
+        *_look_up_lines("32 tables, by attributes", by_width),
+        *_look_up_lines("tables", {count: with_tables(schemas[:count]) for count in TABLES}),
+        *_look_up_lines(
+            "accesses of a table", {size: with_tables([(0, 1)], *pairs(size)) for size in TABLE_SIZES[scale]}
+        ),
+    ]
+
+
+def verdicts(lines: Lines) -> list[Verdict]:
+    """Derive the verdicts from the CSV lines."""
+
+    def of(what: str, column: str = "microseconds") -> dict[int, float]:
+        return {line["x"]: line[column] for line in lines if line["what"] == what}
+
+    def fit(what: str) -> tuple[float, float, float]:
+        return straight_line(list(of(what)), list(of(what).values()))
+
+    generic = {rest: took / of("special loop")[rest] for rest, took in of("generic loop").items()}
+    tests = of("special loop", "operations")[10] / LOOP_ENTRIES
+    rows, share = of("rows")[4] / of("columns")[4], of("columns", SECOND_COLUMN)[4]
+    ahead = of("first 3 columns prefetched")[10] / of("all columns prefetched")[10]
+    per_attribute, fixed, linear = fit("32 tables, by attributes")
+    retrieving, (per_check, _, checking) = fit("tables")[2], fit("cluster")
     return [
         decided(
             "RR-41",
             min(generic.values()) >= 1.1,
             ", ".join(f"{rest} predicates {ratio:.2f}" for rest, ratio in generic.items()),
-            "loops written out for five and ten predicates are slower than the general one; cause unknown",
+            measured=f"an entry takes only {tests:.2f} of its 10 tests, which leaves little to unroll",
         ),
         decided(
             "RR-42",
-            by_layout["rows"] / by_layout["columns"] >= 1.3 and share < 1,
-            f"rows / columns {by_layout['rows'] / by_layout['columns']:.2f}; {share:.0%} of column 2's lines",
-            "the hardware asks ahead for both",
+            rows >= 1.3 and share < 1,
+            f"rows / columns {rows:.2f}; {share:.0%} of column 2's lines",
+            "the hardware prefetches rows, but not the scattered reads of later columns",
         ),
-        decided(
-            "RR-43",
-            some <= 1.05 * every,
-            f"first 3 / all: {some / every:.2f}",
-            "there are slots for as many requests now",
-        ),
-    ]
-
-
-def _look_ups(scale: Scale, note: Note, keep: Keep) -> list[Verdict]:
-    """What a look-up costs by a table's attributes and size, and by the number of tables."""
-    by_width = []
-    for width in range(1, WIDTH_MAX + 1):
-        chosen = [
-            tuple(sorted((at + step) % ATTRIBUTES for step in range(width))) for at in range(ATTRIBUTES)
-        ]
-        by_width.append(keep("32 tables, by attributes", width, look_up_time(chosen, None, 35)))
-    all_pairs: list[tuple[int, ...]] = [(a, b) for a in range(ATTRIBUTES) for b in range(a + 1, ATTRIBUTES)]
-    all_pairs += [(a, a + 1, a + 2) for a in range(ATTRIBUTES - 2)]
-    by_tables = [keep("tables", count, look_up_time(all_pairs[:count], None, 35)) for count in TABLES]
-    by_size = []
-    for count in TABLE_SIZES[scale]:
-        note(f"a table of {count:,} accesses")
-        more, values = pairs(count)
-        by_size.append(keep("accesses of a table", count, look_up_time([(0, 1)], more, values)))
-    widths = list(range(1, WIDTH_MAX + 1))
-    per_attribute, fixed, linear = straight_line(widths, [1e9 * one / ATTRIBUTES for one in by_width])
-    retrieving = straight_line(TABLES, by_tables)[2]
-    sizes = {n: Cluster(n, 4) for n in CLUSTERS}
-    checking = [
-        keep("cluster", n, median_of({"": partial(one.columns, 3)}, max(1, 100_000 // n))[""])
-        for n, one in sizes.items()
-    ]
-    checks = straight_line(CLUSTERS, checking)[2]
-    per_check = 1e9 * checking[-1] / CLUSTERS[-1]
-    return [
+        decided("RR-43", ahead <= 1.05, f"first 3 / all: {ahead:.2f}", "CPUs now allow more pending reads"),
         decided(
             "RR-46",
             linear >= 0.9,
-            f"R^2 = {linear:.3f}: {fixed:.1f} + {per_attribute:.1f} ns per attribute; by size: "
-            + ", ".join(f"{n:,} {1e6 * s:.2f} µs" for n, s in zip(TABLE_SIZES[scale], by_size, strict=True)),
-            "the hash of a key is a few cycles per attribute, next to the memory that a look-up reads",
+            f"R^2 = {linear:.3f}: {1e3 * fixed / ATTRIBUTES:.1f} + {1e3 * per_attribute / ATTRIBUTES:.1f} ns "
+            "per attribute; by size: "
+            + ", ".join(f"{size:,} {took:.2f} µs" for size, took in of("accesses of a table").items()),
+            "hashing an attribute costs little beside the lookup's memory reads",
         ),
         decided(
             "RR-47",
-            retrieving >= 0.95 and checks >= 0.95,
-            f"R^2 = {retrieving:.3f} in tables, {checks:.3f} in subscriptions; {per_check:.2f} ns a check",
-            "caches: the larger ones are slower each",
+            retrieving >= 0.95 and checking >= 0.95,
+            f"R^2 = {retrieving:.3f} in tables, {checking:.3f} in subscriptions; "
+            f"{1e3 * per_check:.2f} ns per check",
+            "larger structures miss the caches more often",
         ),
     ]
 

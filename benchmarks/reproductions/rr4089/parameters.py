@@ -16,7 +16,16 @@ from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered, TwoPhase
-from pubsub_cluster.benchmarks.reproductions.outcome import Note, Outcome, Scale, canvas, decided, save
+from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
+    Note,
+    Outcome,
+    Scale,
+    Verdict,
+    canvas,
+    decided,
+    save,
+)
 from pubsub_cluster.benchmarks.reproductions.rr4089 import loads
 from pubsub_cluster.benchmarks.reproductions.rr4089.loads import DYNAMIC, PREFETCH, Times, us
 from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree, w0_domains, w1, w2
@@ -25,7 +34,7 @@ OPERATORS_SIZE: dict[Scale, int] = {"small": 150_000, "paper": 3_000_000}
 DOMAINS_SIZE: dict[Scale, int] = {"small": 100_000, "paper": 1_000_000}
 DOMAINS, PREDICATES = (10, 30, 50, 70, 90, 100), (4, 6, 8, 10, 12, 14)
 DOMAIN_OF_PREDICATES = 35
-PASSES, EVENTS, NOISE = 3, 500, 1.05
+PASSES, EVENTS, NOISE = 7, 500, 1.05
 EVENTS_READ = 20
 MAKERS: dict[str, Callable[[], TwoPhase]] = {PREFETCH: lambda: Propagation(PREFETCHED), DYNAMIC: Dynamic}
 
@@ -83,31 +92,19 @@ def run_operators(scale: Scale, note: Note) -> Outcome:
     """Figure 3b: W1 and W2."""
     loads.compile_all(MAKERS)
     size = OPERATORS_SIZE[scale]
-    times, reads = {}, {}
+    lines: Lines = []
+    reads = {}
     for make in (w1, w2):
         workload = make(size)
         note(f"{workload.name}, {size:,} subscriptions")
-        times[workload.name], cores = measured(workload)
+        times, cores = measured(workload)
+        lines += [_line(name, workload.name, times[name], _tables(cores[name])) for name in MAKERS]
         core = cores[PREFETCH]
         assert isinstance(core, Clustered)
         reads[workload.name] = inequalities_read(core, loads.rows_of(workload, EVENTS_READ))
         del cores, core
-    total = {name: {w: times[w][name].total for w in times} for name in MAKERS}
-    slower = {name: one["W2"] - one["W1"] for name, one in total.items()}
-    shown = "; ".join(f"{name}: W1 {us(one['W1'])}, W2 {us(one['W2'])}" for name, one in total.items())
-    ratio = slower[DYNAMIC] / slower[PREFETCH]
-    seconds = {name: times["W2"][name].second - times["W1"][name].second for name in MAKERS}
     verdicts = [
-        decided("RR-12", min(slower.values()) > 0, shown, "W2 is not slower"),
-        decided(
-            "RR-13",
-            0.67 <= ratio <= 1.5,
-            f"{us(slower[DYNAMIC])} / {us(slower[PREFETCH])} = {ratio:.2f}",
-            f"phase 1, the same for both, loses about as much; phase 2 loses {us(seconds[DYNAMIC])} and "
-            f"{us(seconds[PREFETCH])}: propagation's clusters are all behind one of two attributes, so that "
-            "more of what it checks gets to further columns",
-        ),
-        decided("RR-14", all(total[DYNAMIC][w] < total[PREFETCH][w] for w in times), shown, "it does not"),
+        *operator_verdicts(lines),
         decided(
             "RR-15",
             all(one[1] == 0 for one in reads.values()),
@@ -127,33 +124,59 @@ def run_operators(scale: Scale, note: Note) -> Outcome:
         verdicts = [
             one._replace(verdict="not decided", why=why) if one.claim in timed else one for one in verdicts
         ]
-    lines = [_line(name, w, times[w][name], 0) for w in times for name in MAKERS]
     return Outcome(lines, verdicts, partial(_draw_bars, lines))
+
+
+def _times(lines: Lines, workload: str) -> dict[str, Times]:
+    return {line["matcher"]: Times.from_line(line) for line in lines if line["workload"] == workload}
+
+
+def operator_verdicts(lines: Lines) -> list[Verdict]:
+    """Derive RR-12 to RR-14 from the CSV lines."""
+    times = {workload: _times(lines, workload) for workload in ("W1", "W2")}
+    total = {name: {w: times[w][name].total for w in times} for name in MAKERS}
+    slower = {name: one["W2"] - one["W1"] for name, one in total.items()}
+    shown = "; ".join(f"{name}: W1 {us(one['W1'])}, W2 {us(one['W2'])}" for name, one in total.items())
+    ratio = slower[DYNAMIC] / slower[PREFETCH]
+    seconds = {name: times["W2"][name].second - times["W1"][name].second for name in MAKERS}
+    return [
+        decided("RR-12", min(slower.values()) > 0, shown, "W2 is not slower"),
+        decided(
+            "RR-13",
+            0.67 <= ratio <= 1.5,
+            f"{us(slower[DYNAMIC])} / {us(slower[PREFETCH])} = {ratio:.2f}",
+            measured=f"phase 2 changes by {us(seconds[DYNAMIC])} for dynamic and by "
+            f"{us(seconds[PREFETCH])} for propagation",
+        ),
+        decided("RR-14", all(total[DYNAMIC][w] < total[PREFETCH][w] for w in times), shown, "it does not"),
+    ]
 
 
 def run_domains(scale: Scale, note: Note) -> Outcome:
     """Section 6.2.2: domains of 10 to 100 values, 4 to 14 predicates."""
     loads.compile_all(MAKERS)
     size = DOMAINS_SIZE[scale]
-    lines: list[dict[str, Any]] = []
-    by_domain: dict[int, dict[str, Times]] = {}
-    for domain in DOMAINS:
-        note(f"domain {domain}, {size:,} subscriptions")
-        by_domain[domain], cores = measured(w0_domains(size, domain=domain))
-        kind = f"domain {domain}"
-        lines += [_line(name, kind, by_domain[domain][name], _tables(cores[name])) for name in MAKERS]
-    by_count: dict[int, Times] = {}
-    tables: dict[int, tuple[int, float]] = {}
+    workloads = {f"domain {domain}": w0_domains(size, domain=domain) for domain in DOMAINS}
     for count in PREDICATES:
-        note(f"{count} predicates, {size:,} subscriptions")
-        workload = w0_domains(size, domain=DOMAIN_OF_PREDICATES, predicates=count)
+        workloads[f"{count} predicates"] = w0_domains(size, domain=DOMAIN_OF_PREDICATES, predicates=count)
+    lines: Lines = []
+    for kind, workload in workloads.items():
+        note(f"{kind}, {size:,} subscriptions")
         times, cores = measured(workload)
-        by_count[count] = times[DYNAMIC]
-        core = cores[DYNAMIC]
-        assert isinstance(core, Dynamic)
-        widths = [len(one) for one in core.clusters.tables]
-        tables[count] = len(widths), float(np.mean(widths or [1]))
-        lines += [_line(name, f"{count} predicates", times[name], _tables(cores[name])) for name in MAKERS]
+        lines += [_line(name, kind, times[name], _tables(cores[name])) for name in MAKERS]
+    return Outcome(lines, domain_verdicts(lines), partial(_draw_domains, lines))
+
+
+def domain_verdicts(lines: Lines) -> list[Verdict]:
+    """Derive RR-20 to RR-22 from the CSV lines."""
+    by_domain = {domain: _times(lines, f"domain {domain}") for domain in DOMAINS}
+    by_count = {count: _times(lines, f"{count} predicates")[DYNAMIC] for count in PREDICATES}
+    shapes = {
+        one["workload"]: (one["tables"], one["mean table width"])
+        for one in lines
+        if one["matcher"] == DYNAMIC
+    }
+    tables = {count: shapes[f"{count} predicates"] for count in PREDICATES}
     falls = {
         name: all(by_domain[b][name].total <= NOISE * by_domain[a][name].total for a, b in pairwise(DOMAINS))
         for name in MAKERS
@@ -165,13 +188,12 @@ def run_domains(scale: Scale, note: Note) -> Outcome:
         tables[b][0] >= tables[a][0] and tables[b][1] >= tables[a][1] for a, b in pairwise(PREDICATES)
     )
     shown = {name: ", ".join(us(by_domain[domain][name].total) for domain in DOMAINS) for name in MAKERS}
-    verdicts = [
+    return [
         decided(
             "RR-20",
             all(falls.values()),
             "; ".join(f"{name}: {text}" for name, text in shown.items()),
-            "where a table of two attributes relieves all clusters, fewer tables or checks gain less than "
-            "phase 1, whose lists are as long as the domain, loses",
+            "at large domains phase 1 dominates, and it does not get faster",
         ),
         decided(
             "RR-21",
@@ -186,18 +208,18 @@ def run_domains(scale: Scale, note: Note) -> Outcome:
             last <= first and grows,
             f"phase 2 {us(first)} with 4, {us(last)} with 14; tables (mean width): "
             + ", ".join(f"{count} ({width:.1f})" for count, width in tables.values()),
-            "the two fixed attributes serve all, however many predicates there are; more "
-            "predicates only add look-ups",
+            "each table fits more of the subscriptions, so fewer tables are needed",
+            measured=f"the number of tables goes from {tables[PREDICATES[0]][0]} to "
+            f"{tables[PREDICATES[-1]][0]}, where the condition wants no decrease",
         ),
     ]
-    return Outcome(lines, verdicts, partial(_draw_domains, lines))
 
 
-def _tables(core: TwoPhase) -> int:
-    return len(core.clusters.tables) if isinstance(core, Clustered) else 0
+def _tables(core: TwoPhase) -> list[tuple[int, ...]]:
+    return core.clusters.tables if isinstance(core, Clustered) else []
 
 
-def _line(name: str, workload: str, times: Times, tables: int) -> dict[str, Any]:
+def _line(name: str, workload: str, times: Times, tables: list[tuple[int, ...]]) -> dict[str, Any]:
     return {
         "workload": workload,
         "matcher": name,
@@ -205,7 +227,8 @@ def _line(name: str, workload: str, times: Times, tables: int) -> dict[str, Any]
         "phase 1": 1e6 * times.first,
         "phase 2": 1e6 * times.second,
         "checked per event": times.checked,
-        "tables": tables,
+        "tables": len(tables),
+        "mean table width": float(np.mean([len(table) for table in tables] or [1])),
     }
 
 

@@ -16,12 +16,13 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.algorithms.rr4089.counting import Counting
-from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic
+from pubsub_cluster.algorithms.rr4089.dynamic import ROUND_SHARE, Dynamic
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.static import Static
-from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase
+from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase, UsedBytes
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -47,7 +48,7 @@ SIZES: dict[Scale, tuple[int, ...]] = {
     "paper": (100_000, 1_000_000, 3_000_000, 6_000_000),
 }
 DELETED, DELETED_AT_ONCE = 2_000, 50
-PASSES = 5
+PASSES = 7
 CHECKED_BY_HAND = 5
 TIME = "microseconds per event"
 PAPER_SIZE = 6_000_000
@@ -65,12 +66,13 @@ class Point(NamedTuple):
     ----------
     times : Times
     bytes_, bytes_in_all : int
-        Read by matching; and by changes too.
+        Allocated for matching, and in total.
     loading : float
         Seconds, from nothing to this size.
     deletion : float
         Seconds per subscription; 0 where it was not measured.
     tables : int
+    used : UsedBytes
     """
 
     times: Times
@@ -79,6 +81,7 @@ class Point(NamedTuple):
     loading: float
     deletion: float
     tables: int
+    used: UsedBytes
 
 
 Found = dict[int, dict[str, Point]]
@@ -100,9 +103,9 @@ def measured(scale: Scale, note: Note) -> tuple[Found, bool]:
         before = size
         static = Static()
         catalogue = loads.part_of(workload, 0, size)
-        began = time.perf_counter()
+        began = time.thread_time()
         static.build(catalogue)
-        loading = {**seconds, PREFETCH: seconds[PROPAGATION], STATIC: time.perf_counter() - began}
+        loading = {**seconds, PREFETCH: seconds[PROPAGATION], STATIC: time.thread_time() - began}
         del catalogue
         found[size] = _points(workload, size, {**growing, STATIC: static}, loading)
         del static
@@ -129,26 +132,31 @@ def _points(
             loading[name],
             deletion[name],
             len(core.clusters.tables) if isinstance(core, Static | Dynamic) else 0,
+            core.used_bytes,
         )
         for name, core in cores.items()
     }
 
 
 def _deletion(core: TwoPhase, workload: FixedAndFree, size: int) -> float:
-    """Return the seconds that a deletion takes, the median batch's; what was deleted is inserted again."""
+    """Return the seconds per deletion, with its share of the next maintenance round; then undo them."""
     assert isinstance(core, Dynamic)
     owners = np.linspace(0, size - 1, DELETED).astype(np.int64)
     numbers = np.flatnonzero(np.isin(core.store.owner[: core.store.bound], owners)).astype(np.int32)
     gone = core.store.owner[numbers].copy()
+    core.maintain()
     seconds = []
     for begin in range(0, len(numbers), DELETED_AT_ONCE):
         mine = numbers[begin : begin + DELETED_AT_ONCE]
-        began = time.perf_counter()
+        began = time.thread_time()
         core.remove(mine)
-        seconds.append((time.perf_counter() - began) / len(mine))
+        seconds.append((time.thread_time() - began) / len(mine))
+    began = time.thread_time()
+    core.maintain()
+    maintenance = (time.thread_time() - began) * ROUND_SHARE / size
     for owner in gone.tolist():
         core.insert(loads.part_of(workload, owner, owner + 1))
-    return float(np.median(seconds))
+    return float(np.median(seconds)) + maintenance
 
 
 def _copies_change_nothing(core: TwoPhase, workload: FixedAndFree) -> bool:
@@ -171,12 +179,26 @@ def _lines(found: Found) -> list[dict[str, Any]]:
             "tables": point.tables,
             "bytes matching reads": point.bytes_,
             "bytes in all": point.bytes_in_all,
+            "bytes used": sum(point.used),
+            **{f"bytes used for {part}": count for part, count in point.used._asdict().items()},
             "seconds to load": point.loading,
+            "seconds per deletion": point.deletion,
             "paper, microseconds per event at 6 M": 10.0 * PAPER_MS.get(name, float("nan")),
         }
         for size, points in found.items()
         for name, point in points.items()
     ]
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    found: Found = {}
+    columns = ("bytes matching reads", "bytes in all", "seconds to load", "seconds per deletion", "tables")
+    for line in lines:
+        used = UsedBytes(*(line[f"bytes used for {part}"] for part in UsedBytes._fields))
+        point = Point._make((Times.from_line(line), *(line[column] for column in columns), used))
+        found.setdefault(line["subscriptions"], {})[line["matcher"]] = point
+    return _of_order(found) + _of_growth(found) + _of_changes(found, True)
 
 
 def _at_full_size(scale: Scale, verdicts: list[Verdict], claims: tuple[str, ...]) -> list[Verdict]:
@@ -194,14 +216,14 @@ def _of_order(found: Found) -> list[Verdict]:
     wp, plain = total[DYNAMIC] / total[PREFETCH], total[DYNAMIC] / total[PROPAGATION]
     by_counting = total[COUNTING] / total[DYNAMIC], total[COUNTING] / total[PROPAGATION]
     gain = total[PROPAGATION] / total[PREFETCH]
-    order = " < ".join(f"{name} {us(total[name])}" for name in (DYNAMIC, PREFETCH, PROPAGATION, COUNTING))
+    order = ", ".join(f"{name} {us(total[name])}" for name in (DYNAMIC, PREFETCH, PROPAGATION, COUNTING))
     rising = [total[name] for name in (DYNAMIC, PREFETCH, PROPAGATION, COUNTING)]
     return [
         Verdict(
             "RR-01",
             "not decided",
             f"{1 / total[DYNAMIC]:,.0f} events/s at {size:,}, matching alone",
-            "nothing to decide: a figure of another machine",
+            "an absolute figure for another machine",
         ),
         decided("RR-02", rising == sorted(rising), order, "the order is another one"),
         decided("RR-03", wp <= 0.5 and plain <= 0.35, f"{wp:.3f}, {plain:.3f}", "tables gain too little"),
@@ -215,7 +237,7 @@ def _of_order(found: Found) -> list[Verdict]:
             "RR-05",
             gain >= 1.2,
             f"{gain:.2f}",
-            "the arrays are read in order, and the hardware asks ahead for such by itself",
+            "the hardware already prefetches sequential reads",
         ),
     ]
 
@@ -240,31 +262,36 @@ def _of_growth(found: Found) -> list[Verdict]:
             "RR-06",
             growth <= 1.5,
             f"t({sizes[-1]:,}) / t({sizes[0]:,}) = {growth:.2f}; phase 2 alone {second:.2f}",
-            f"phase 1 takes {us(dynamic.first)} only, so that the look-ups of {more[0]} tables, each a few "
-            f"lines of memory ({us(dynamic.second)}), are not hidden behind it",
+            "the paper's parsing and communication, 94% of its time, hide the same growth",
+            measured=f"phase 2 grows from {us(first[DYNAMIC].times.second)} to {us(dynamic.second)} as the "
+            f"tables go from {more[1]} to {more[0]}; phase 1 takes only {us(dynamic.first)}",
         ),
         decided(
-            "RR-07", checks <= 15 and more[0] > more[1], f"{checks:.2f}; tables {more[1]} and {more[0]}", "so"
+            "RR-07",
+            checks <= 15 and more[0] > more[1],
+            f"{checks:.2f}; tables {more[1]} and {more[0]}",
+            "too few tables are created",
         ),
         decided(
             "RR-08",
             apart <= 2 and beside <= 1.1,
-            f"tables differ by {apart} at most, t(dynamic) / t(static) <= {beside:.2f}; dynamic's thresholds "
-            f"are ours",
-            "of the numbers of tables or the times one is beyond",
+            f"tables differ by {apart} at most, t(dynamic) / t(static) <= {beside:.2f}",
+            measured="tables of dynamic / static by size: "
+            + ", ".join(f"{points[DYNAMIC].tables} / {points[STATIC].tables}" for points in found.values()),
         ),
         decided(
             "RR-09",
             phases >= 2,
             f"{us(dynamic.first)} and {us(dynamic.second)}: {phases:.2f}",
-            "events come decoded, as rows, so that phase 1 is the search for predicates alone; the paper's "
-            "includes parsing",
+            "parsing, which the paper's phase 1 includes and ours does not, makes the difference",
+            measured=f"parsing would have to take {us(2 * dynamic.second - dynamic.first)} per event "
+            "to meet the condition",
         ),
         decided(
             "RR-10",
             all(0.9 <= one <= 1.1 for one in firsts),
             ", ".join(f"{one:.2f}" for one in firsts),
-            "the same kernel on the same index; in microseconds the caches that the other phase left show",
+            "the code is the same, but propagation's phase 2 evicts the predicate index from the caches",
         ),
         decided(
             "RR-11",
@@ -285,10 +312,14 @@ def run_3a(scale: Scale, note: Note) -> Outcome:
     return Outcome(lines, _at_full_size(scale, verdicts, full), partial(draw, lines, panels, "figure 3a, W0"))
 
 
+def _split(found: Found, size: int, name: str) -> str:
+    return " + ".join(f"{part / size:.0f}" for part in found[size][name].used)
+
+
 def run_3c(scale: Scale, note: Note) -> Outcome:
     """Memory (figure 3c)."""
     found, _ = measured(scale, note)
-    whole = {name: [points[name].bytes_in_all for points in found.values()] for name in NAMES}
+    whole = {name: [sum(points[name].used) for points in found.values()] for name in NAMES}
     ratio = max(c / p for c, p in zip(whole[COUNTING], whole[PROPAGATION], strict=True))
     ordered = all(
         p == w < c < d
@@ -309,28 +340,28 @@ def run_3c(scale: Scale, note: Note) -> Outcome:
         decided(
             "RR-17",
             ordered and ratio <= 1.5,
-            f"bytes per subscription, changes included: {texts}; counting / propagation <= {ratio:.2f}",
-            "a cluster behind a table of three attributes refers to two predicates and not to four, which is "
-            "more than its hash takes; and arrays that double have more or less room to spare by their size",
+            f"used bytes per subscription: {texts}; counting / propagation <= {ratio:.2f}",
+            measured="bytes of entries + directory + update data: "
+            + ", ".join(f"{name} {_split(found, sizes[-1], name)}" for name in each),
         ),
         decided(
             "RR-19",
             grows and all(abs(one - 1) <= 0.15 for one in per_predicate.values()),
             f"bytes per predicate, {sizes[-1]:,} / {sizes[1]:,}: "
             + ", ".join(f"{name} {value:.2f}" for name, value in per_predicate.items()),
-            "linear, but arrays double when they are full: the room to spare differs by size",
+            measured="dynamic's bytes of entries + directory + update data: "
+            + ", ".join(f"{_split(found, size, DYNAMIC)} at {size:,}" for size in (sizes[1], sizes[-1])),
         ),
     ]
     lines = _lines(found)
-    panels = {"bytes, changes included": "bytes in all", "bytes that matching reads": "bytes matching reads"}
+    panels = {"bytes used": "bytes used", "bytes allocated": "bytes in all"}
     return Outcome(
         lines, _at_full_size(scale, verdicts, ("RR-19",)), partial(draw, lines, panels, "figure 3c, W0")
     )
 
 
-def run_3d(scale: Scale, note: Note) -> Outcome:
-    """Loading, insertion and deletion (figure 3d)."""
-    found, is_alone = measured(scale, note)
+def _of_changes(found: Found, is_alone: bool) -> list[Verdict]:
+    """Decide RR-18, RR-39 and RR-40."""
     sizes = list(found)
     last, first = found[sizes[-1]], found[sizes[0]]
     counting, dynamic, static = (last[name].loading for name in (COUNTING, DYNAMIC, STATIC))
@@ -338,13 +369,12 @@ def run_3d(scale: Scale, note: Note) -> Outcome:
     insertion = (last[DYNAMIC].loading - found[middle][DYNAMIC].loading) / (sizes[-1] - middle)
     share = insertion / found[middle][DYNAMIC].times.total
     slower = last[DYNAMIC].deletion / first[DYNAMIC].deletion
-    verdicts = [
+    return [
         decided(
             "RR-18",
             counting < dynamic < static and dynamic / static <= 0.7,
             f"counting {counting:.1f} s, dynamic {dynamic:.1f} s, static {static:.1f} s at {sizes[-1]:,}",
-            "static keeps each candidate's benefit as a sum and so takes up each subscription a few times "
-            "only, not once per candidate and step; and it loads all at once",
+            "our static matcher updates benefits incrementally instead of recomputing them at each step",
         ),
         decided(
             "RR-39",
@@ -358,9 +388,15 @@ def run_3d(scale: Scale, note: Note) -> Outcome:
             slower <= 2,
             f"{us(first[DYNAMIC].deletion)} at {sizes[0]:,}, {us(last[DYNAMIC].deletion)} at {sizes[-1]:,}, "
             f"in batches of {DELETED_AT_ONCE}",
-            "its lines of memory are in no cache",
+            "deletions from the larger structure miss the caches",
         ),
     ]
+
+
+def run_3d(scale: Scale, note: Note) -> Outcome:
+    """Loading, insertion and deletion (figure 3d)."""
+    found, is_alone = measured(scale, note)
+    verdicts = _of_changes(found, is_alone)
     lines = _lines(found)
     panels = {"seconds to load": "seconds to load"}
     full = ("RR-18", "RR-39", "RR-40")

@@ -20,6 +20,7 @@ from pubsub_cluster.algorithms.topss.growable_lists import GrowableLists
 from pubsub_cluster.algorithms.topss.sql import Sql
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -102,8 +103,13 @@ def run(scale: Scale, note: Note) -> Outcome:
     for size in SIZES[scale]:
         lines += measure(part(everything, 0, size))
         note(f"{size:,} subscriptions")
-    verdicts = [_bit_wise(lines), _list_based(lines), _database(lines)]
+    verdicts = timed_verdicts(lines)
     return Outcome(lines, verdicts, partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return [_bit_wise(lines), _list_based(lines), _database(lines)]
 
 
 def of(lines: list[dict[str, Any]], name: str, column: str = "ms") -> dict[int, float]:
@@ -136,7 +142,7 @@ def _bit_wise(lines: list[dict[str, Any]]) -> Verdict:
         return _undecided("TOPSS-26", ours)
     if not HAS_DUCKDB:
         return Verdict("TOPSS-26", "not decided", ours, WITHOUT_DUCKDB)
-    why = "a load costs some tenths of a ms whatever its size, and rows of many subscriptions miss the caches"
+    why = "setup dominates small loads, and cache misses large ones"
     return decided("TOPSS-26", 0.95 <= found <= 1.05 and not slower, ours, why)
 
 
@@ -177,13 +183,16 @@ def _database(lines: list[dict[str, Any]]) -> Verdict:
     parts = {
         "a list is not faster up to 100,000": before,
         "the database is not faster from 500,000 on": after,
-        "DBMS/bit is not between 1.5 and 10: a small load costs a database its statements, and a large one "
-        "is sequential, where a bit matrix misses the caches": all(
-            1.5 <= one <= 10 for one in ratios.values()
-        ),
+        "DBMS/bit is not between 1.5 and 10": all(1.5 <= one <= 10 for one in ratios.values()),
     }
     why = "; ".join(part for part, is_held in parts.items() if not is_held)
-    return decided("TOPSS-28", all(parts.values()), ours, why)
+    return decided(
+        "TOPSS-28",
+        all(parts.values()),
+        ours,
+        "DuckDB has a high cost per statement but loads columns sequentially",
+        measured=why,
+    )
 
 
 def _draw(lines: list[dict[str, Any]], path: Path) -> None:

@@ -16,7 +16,7 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.topss.counting import Counting
 from pubsub_cluster.algorithms.topss.sql import Sql
-from pubsub_cluster.benchmarks.reproductions.outcome import Note, Outcome, Scale, canvas, save
+from pubsub_cluster.benchmarks.reproductions.outcome import Lines, Note, Outcome, Scale, Verdict, canvas, save
 from pubsub_cluster.benchmarks.reproductions.topss import matching_verdicts
 from pubsub_cluster.benchmarks.reproductions.topss.cores import (
     ASSOCIATIONS,
@@ -133,6 +133,11 @@ def run(scale: Scale, note: Note) -> Outcome:
         note(f"{size:,} subscriptions")
     phase = predicate_phase(part(everything, 0, SIZES[scale][0]))
     return Outcome(lines, matching_verdicts.verdicts(lines, phase), partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return matching_verdicts.verdicts(lines, {"table": 0.0, "list": 0.0})
 
 
 def _draw(lines: list[dict[str, Any]], path: Path) -> None:

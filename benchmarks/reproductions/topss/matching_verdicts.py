@@ -88,7 +88,7 @@ def _list_based(lines: list[dict[str, Any]]) -> Verdict:
         "the slope is not above 1.1": _slope(large) > 1.1,
     }
     why = "; ".join(part for part, is_held in parts.items() if not is_held)
-    return decided("TOPSS-24", all(parts.values()), ours, f"{why}: see what is read per event, figure 3")
+    return decided("TOPSS-24", all(parts.values()), ours, measured=why)
 
 
 def _database(lines: list[dict[str, Any]]) -> Verdict:
@@ -109,12 +109,12 @@ def _database(lines: list[dict[str, Any]]) -> Verdict:
     parts = {
         "DBMS/bit is below 10 somewhere": min(by_bit.values()) >= 10,
         "DBMS/list is below 30 somewhere": min(by_list.values()) >= 30,
-        "it is not linear, since a query costs some milliseconds before it reads": 0.9
-        <= _slope(linear)
-        <= 1.2,
+        "the database's time is not linear": 0.9 <= _slope(linear) <= 1.2,
     }
     why = "; ".join(part for part, is_held in parts.items() if not is_held)
-    return decided("TOPSS-25", all(parts.values()), ours, f"{why}; grouping on a column store is quick")
+    return decided(
+        "TOPSS-25", all(parts.values()), ours, "a fixed cost per query dominates at small sizes", measured=why
+    )
 
 
 def _rows(lines: list[dict[str, Any]]) -> list[Verdict]:

@@ -123,8 +123,8 @@ def _deletion(lines: list[dict[str, Any]]) -> Verdict:
         f"bytes per subscription at {at:,}: bits {bit:.1f}, lists {alone:.1f}, with those for deletion "
         f"{both:.1f}; as allocated, with slack, directories, hits and sizes: {', '.join(slack)}"
     )
-    why = "two ids of each association are less than the bits of 400 predicates; slack and places are not"
-    return decided("TOPSS-16", alone < bit < both, ours, why)
+    why = f"lists with deletion support hold {both:.0f} bytes per subscription, the bit matrix {bit:.0f}"
+    return decided("TOPSS-16", alone < bit < both, ours, measured=why)
 
 
 def _database(lines: list[dict[str, Any]]) -> Verdict:
@@ -145,10 +145,7 @@ def _database(lines: list[dict[str, Any]]) -> Verdict:
     if at < LARGEST:
         return Verdict("TOPSS-29", "not decided", ours, f"the scale `paper` has {LARGEST:,} subscriptions")
     holds = bit[at] == formula and min(ratios[at].values()) >= 2 and min(ratios[first].values()) >= 10
-    why = (
-        "the smaller schema counts; a subscription has 3 rows on average: 20 bytes each in `rows` and 8 "
-        "in `subs_preds`, and 50 bytes of bits"
-    )
+    why = "DuckDB stores the association table more compactly than Kdb did"
     return decided("TOPSS-29", holds, ours, why)
 
 

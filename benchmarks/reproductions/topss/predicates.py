@@ -20,6 +20,7 @@ from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PAPER_SLICES, PredicateTable
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -135,6 +136,25 @@ def run(scale: Scale, note: Note) -> Outcome:
         *rules.verdicts(),
     ]
     return Outcome(lines, verdicts, partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    changed: dict[str, dict[int, tuple[float, float]]] = {}
+    for line in lines:
+        if line["ns per insertion"] > 0:
+            changed.setdefault(line["workload"], {})[line["asked for"]] = (
+                line["ns per insertion"],
+                line["ns per deletion"],
+            )
+    ends = min(changed[T_MIX.name]), max(changed[T_MIX.name])
+    return [
+        _domains(lines),
+        _independence(lines),
+        _crossing("TOPSS-03", lines, "ms per event", "ms"),
+        _constant_time(changed, ends),
+        _linear(lines),
+    ]
 
 
 def of(lines: list[dict[str, Any]], structure: str, workload: str, column: str) -> dict[int, float]:

@@ -17,6 +17,7 @@ from pubsub_cluster.algorithms.topss.association import BYTES_MAX, Matrix
 from pubsub_cluster.algorithms.topss.counting import PREDICATES_MAX, Counting
 from pubsub_cluster.algorithms.topss.growable_lists import GrowableLists
 from pubsub_cluster.benchmarks.reproductions.outcome import (
+    Lines,
     Note,
     Outcome,
     Scale,
@@ -99,6 +100,11 @@ def run(scale: Scale, note: Note) -> Outcome:
         _eight_times(lines),
     ]
     return Outcome(lines, verdicts, partial(_draw, lines))
+
+
+def timed_verdicts(lines: Lines) -> list[Verdict]:
+    """See `Experiment.timed_verdicts`."""
+    return [_order(lines), _bits_against_bytes(lines)]
 
 
 def of(lines: list[dict[str, Any]], name: str, column: str) -> dict[int, float]:
@@ -195,12 +201,8 @@ def _order(lines: list[dict[str, Any]]) -> Verdict:
     wrong = [size for size in bit if not list_[size] < bit[size] < byte.get(size, float("inf"))]
     at = max(byte)
     ours = f"at {at:,}: list {list_[at]:.3g}, bit {bit[at]:.3g}, byte {byte[at]:.3g} ms per event"
-    where = ", ".join(
-        f"{n:,} (list {list_[n]:.2g}, bit {bit[n]:.2g}, byte {byte.get(n, float('nan')):.2g} ms)"
-        for n in wrong
-    )
-    why = f"not at {where}; see TOPSS-21"
-    return decided("TOPSS-20", not wrong, ours, why)
+    measured = f"the order differs at {len(wrong)} of {len(bit)} sizes; see TOPSS-21"
+    return decided("TOPSS-20", not wrong, ours, measured=measured)
 
 
 def _bits_against_bytes(lines: list[dict[str, Any]]) -> Verdict:
@@ -212,11 +214,9 @@ def _bits_against_bytes(lines: list[dict[str, Any]]) -> Verdict:
         return Verdict("TOPSS-21", "not decided", ours, "the claim begins at 100,000 subscriptions")
     at = max(byte)
     rate = of(lines, "byte-matrix", "looked at per event")[at] / byte[at] / 1e6
-    why = (
-        f"a byte matrix makes {rate:.0f} additions a ns at {at:,}, since an instruction adds 32 at once; "
-        "the bits of a word are added one by one"
-    )
-    return decided("TOPSS-21", min(large) >= 2, ours, why)
+    measured = f"the byte matrix makes {rate:.0f} additions per ns at {at:,}"
+    why = "bytes are added with vector instructions, but bits one at a time"
+    return decided("TOPSS-21", min(large) >= 2, ours, why, measured=measured)
 
 
 def _eight_times(lines: list[dict[str, Any]]) -> Verdict:

@@ -13,6 +13,8 @@ from click.testing import CliRunner
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 
+from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
+from pubsub_cluster.algorithms.htree.plan import Plan
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.benchmarks.reproductions.htree import (
     constraints,
@@ -29,6 +31,7 @@ from pubsub_cluster.benchmarks.reproductions.htree.measure import (
     Subject,
     at_size,
     built,
+    counted,
     timed,
 )
 from pubsub_cluster.benchmarks.workloads.htree import RESOLUTION, HTree
@@ -87,7 +90,7 @@ def test_small_sizes_decide_nothing_about_large_ones() -> None:
     small = at_size("HTREE-11", 10, 20, True, "7", "because")
     assert (small.verdict, small.ours) == ("not decided", "7; at 10") and "20 subscriptions" in small.why
     assert at_size("HTREE-11", 20, 20, True, "7", "because")[1:] == ("holds", "7", "")
-    assert at_size("HTREE-11", 20, 20, False, "5", "because")[1:] == ("fails", "5", "because")
+    assert at_size("HTREE-11", 20, 20, False, "5", "because")[1:] == ("fails", "5", "Conjecture: because.")
 
 
 def test_every_claim_is_decided_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,3 +135,11 @@ def test_every_claim_is_decided_once(tmp_path: Path, monkeypatch: pytest.MonkeyP
 def test_the_list_names_every_figure() -> None:
     names = {f"htree-{figure}" for figure in range(4, 16)} | {"htree-t3"}
     assert names <= set(experiments.EXPERIMENTS)
+
+
+@pytest.mark.parametrize("values", shapes.CONVERTED)
+def test_expected_candidates_follow_the_generated_distribution(values: str) -> None:
+    workload = RangeWorkload(5_000, width=shapes.NARROW, values=values)
+    events = RangeWorkload(5_000).events(50)
+    tree = built(HTreeCore(Plan(shapes.converted_axes(values), shapes.CELLS)), workload.ranges())
+    assert counted(tree, events) == pytest.approx(shapes.expected_work(workload, True, events), rel=0.1)

@@ -143,7 +143,7 @@ def test_interested_sets_are_counted(small_world: delivery.World) -> None:
 
 def test_a_verdict_says_why_only_where_it_fails() -> None:
     assert decided("x", True, "1", "because").why == "" and decided("x", True, "1").verdict == "holds"
-    assert decided("x", False, "1", "because")[1:] == ("fails", "1", "because")
+    assert decided("x", False, "1", "because")[1:] == ("fails", "1", "Conjecture: because.")
 
 
 def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -72,17 +72,17 @@ def test_example() -> None:
 
 def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All experiments on a small scale, through the command."""
-    small = {"small": 2_000}
+    small = {"small": 6_000}
     sweep.measured.cache_clear()
-    monkeypatch.setattr(sweep, "SIZES", {"small": (1_000, 2_000, 3_000)})
+    monkeypatch.setattr(sweep, "SIZES", {"small": (1_000, 2_000, 6_000)})
     monkeypatch.setattr(sweep, "DELETED", 100)
     monkeypatch.setattr(loads, "EVENTS", 40)
     monkeypatch.setattr(parameters, "OPERATORS_SIZE", small)
     monkeypatch.setattr(parameters, "DOMAINS_SIZE", small)
     monkeypatch.setattr(parameters, "EVENTS", 40)
-    monkeypatch.setattr(drift, "SIZE", small)
+    monkeypatch.setattr(drift, "SIZE", {"small": 100_000})
     monkeypatch.setattr(drift, "STEPS", 2)
-    monkeypatch.setattr(drift, "SAMPLE", 100)
+    monkeypatch.setattr(drift, "EVENTS", 20)
     monkeypatch.setattr(example, "SMALL_EACH", 500)
     monkeypatch.setattr(example, "SMALL_VALUES", 5)
     monkeypatch.setattr(micro, "ENTRIES", 10_000)
@@ -101,7 +101,7 @@ def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: py
     judged = [verdict["claim"] for report in reports for verdict in report["verdicts"]]
     assert sorted([*judged, *ELSEWHERE]) == sorted(CLAIMS) and len(CLAIMS) == 54
     verdicts = {one["claim"]: one for report in reports for one in report["verdicts"]}
-    exact = [15, 16, 23, 31, 32, 33, 34, 35, 36, 37, 38, 44, 45, 48, 49, 52, 53]
+    exact = [15, 16, 23, 31, 32, 33, 34, 35, 36, 37, 38, 44, 45, 48, 49, 51, 52, 53]
     assert [n for n in exact if verdicts[f"RR-{n}"]["verdict"] != "holds"] == [], verdicts
     assert all(verdicts[f"RR-0{n}"]["verdict"] == "not decided" for n in (1, 2, 3, 4, 5, 6, 7, 9))
     for report in reports:
