@@ -81,9 +81,9 @@ def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> lis
         answers = set()
         for name, core in cores.items():
             core.counters[:] = 0
-            begin = time.perf_counter()
+            begin = time.process_time()
             row, owner = core.match(events)
-            times[name].append(time.perf_counter() - begin)
+            times[name].append(time.process_time() - begin)
             order = np.lexsort((owner, row))
             answers.add((row[order].tobytes(), owner[order].tobytes()))
         assert len(answers) == 1, "two matchers disagree"

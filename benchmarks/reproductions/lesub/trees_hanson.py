@@ -125,9 +125,9 @@ def insertions(size: int) -> Line:
     found = []
     for at in range(BATCHES):
         more = conjunctions_at(everything, (everything.owner - size) // BATCH == at)
-        begin = time.perf_counter()
+        begin = time.process_time()
         core.insert(more)
-        found.append(1e6 * (time.perf_counter() - begin) / BATCH)
+        found.append(1e6 * (time.process_time() - begin) / BATCH)
     values = np.random.default_rng(15).uniform(0, 1, (EVENTS, 1))
     event, _ = core.match(values)
     lo, hi = everything.constant.reshape(-1, 2).T

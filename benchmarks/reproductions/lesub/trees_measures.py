@@ -30,9 +30,9 @@ def interleaved(calls: Mapping[str, Callable[[], Any]], passes: int) -> dict[str
     found: dict[str, list[float]] = {name: [] for name in calls}
     for _ in range(passes):
         for name, call in calls.items():
-            begin = time.perf_counter()
+            begin = time.process_time()
             call()
-            found[name].append(time.perf_counter() - begin)
+            found[name].append(time.process_time() - begin)
     return found
 
 

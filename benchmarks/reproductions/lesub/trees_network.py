@@ -42,13 +42,13 @@ def largest_gough(everything: Conjunctions) -> tuple[Gough, int, list[Line]]:
     """Build Gough and Smith's tree of more and more subscriptions until it is refused."""
     core, largest, lines = Gough(), 0, []
     for size in GOUGH_SIZES:
-        begin = time.perf_counter()
+        begin = time.process_time()
         try:
             core.build(conjunctions_at(everything, everything.owner < size))
         except CallerError:
             break
         largest = size
-        lines.append(line("gough", size, core.bytes, 1e6 * (time.perf_counter() - begin)))
+        lines.append(line("gough", size, core.bytes, 1e6 * (time.process_time() - begin)))
     return core, largest, lines
 
 

@@ -140,9 +140,9 @@ def aguilera_line(about: str, workload: LeSubscribe, core: Aguilera, build_s: fl
 def built(core: Core, workload: LeSubscribe) -> float:
     """Build; return the seconds that it took."""
     catalogue = workload.conjunctions()
-    begin = time.perf_counter()
+    begin = time.process_time()
     core.build(catalogue)
-    return time.perf_counter() - begin
+    return time.process_time() - begin
 
 
 def growth(about: str, workload: LeSubscribe) -> list[Line]:
@@ -163,9 +163,9 @@ def growth(about: str, workload: LeSubscribe) -> list[Line]:
     count = workload.subscriptions
     everything = replace(workload, subscriptions=count + 1).conjunctions()
     more = conjunctions_at(everything, everything.owner == count)
-    begin = time.perf_counter()
+    begin = time.process_time()
     gough.insert(more)
-    lines[0]["insert s"] = time.perf_counter() - begin
+    lines[0]["insert s"] = time.process_time() - begin
     return lines
 
 

@@ -39,16 +39,30 @@ EVENTS_READ = 20
 MAKERS: dict[str, Callable[[], TwoPhase]] = {PREFETCH: lambda: Propagation(PREFETCHED), DYNAMIC: Dynamic}
 
 
-def measured(workload: FixedAndFree) -> tuple[dict[str, Times], dict[str, TwoPhase]]:
-    """Load a workload into both matchers; return their times and them."""
+def loaded(workload: FixedAndFree, note: Note) -> dict[str, TwoPhase]:
+    """Load a workload into both matchers."""
+    note(f"{workload.name}, {workload.subscriptions:,} subscriptions")
     cores = {name: make() for name, make in MAKERS.items()}
     for core in cores.values():
         loads.load(core, workload, 0, workload.subscriptions)
-    rows = loads.rows_of(workload, EVENTS)
-    times = loads.timed(cores, dict.fromkeys(cores, rows), PASSES)
-    by_hand = loads.brute_force_count(workload, workload.subscriptions, rows[:3])
-    assert len(cores[DYNAMIC].match(rows[:3])[0]) == by_hand
-    return times, cores
+    rows = loads.rows_of(workload, 3)
+    assert len(cores[DYNAMIC].match(rows)[0]) == loads.brute_force_count(
+        workload, workload.subscriptions, rows
+    )
+    return cores
+
+
+def measured(workloads: dict[str, FixedAndFree], note: Note) -> tuple[Lines, dict[str, dict[str, TwoPhase]]]:
+    """Time both matchers on all workloads, interleaved; return the CSV lines and the matchers."""
+    cores = {kind: loaded(workload, note) for kind, workload in workloads.items()}
+    events = {kind: dict.fromkeys(MAKERS, loads.rows_of(one, EVENTS)) for kind, one in workloads.items()}
+    passes = [{kind: loads.timed(cores[kind], events[kind], 1) for kind in cores} for _ in range(PASSES)]
+    lines = []
+    for kind in workloads:
+        for name, core in cores[kind].items():
+            times = Times(*np.median([one[kind][name] for one in passes], axis=0).tolist())
+            lines.append(_line(name, kind, times, _tables(core)))
+    return lines, cores
 
 
 def inequalities_read(core: Clustered, rows: Any) -> tuple[int, int, float]:
@@ -92,17 +106,13 @@ def run_operators(scale: Scale, note: Note) -> Outcome:
     """Figure 3b: W1 and W2."""
     loads.compile_all(MAKERS)
     size = OPERATORS_SIZE[scale]
-    lines: Lines = []
+    workloads = {"W1": w1(size), "W2": w2(size)}
+    lines, cores = measured(workloads, note)
     reads = {}
-    for make in (w1, w2):
-        workload = make(size)
-        note(f"{workload.name}, {size:,} subscriptions")
-        times, cores = measured(workload)
-        lines += [_line(name, workload.name, times[name], _tables(cores[name])) for name in MAKERS]
-        core = cores[PREFETCH]
+    for kind, workload in workloads.items():
+        core = cores[kind][PREFETCH]
         assert isinstance(core, Clustered)
         reads[workload.name] = inequalities_read(core, loads.rows_of(workload, EVENTS_READ))
-        del cores, core
     verdicts = [
         *operator_verdicts(lines),
         decided(
@@ -156,14 +166,12 @@ def run_domains(scale: Scale, note: Note) -> Outcome:
     """Section 6.2.2: domains of 10 to 100 values, 4 to 14 predicates."""
     loads.compile_all(MAKERS)
     size = DOMAINS_SIZE[scale]
-    workloads = {f"domain {domain}": w0_domains(size, domain=domain) for domain in DOMAINS}
-    for count in PREDICATES:
-        workloads[f"{count} predicates"] = w0_domains(size, domain=DOMAIN_OF_PREDICATES, predicates=count)
-    lines: Lines = []
-    for kind, workload in workloads.items():
-        note(f"{kind}, {size:,} subscriptions")
-        times, cores = measured(workload)
-        lines += [_line(name, kind, times[name], _tables(cores[name])) for name in MAKERS]
+    by_domain = {f"domain {domain}": w0_domains(size, domain=domain) for domain in DOMAINS}
+    by_count = {
+        f"{count} predicates": w0_domains(size, domain=DOMAIN_OF_PREDICATES, predicates=count)
+        for count in PREDICATES
+    }
+    lines = measured(by_domain, note)[0] + measured(by_count, note)[0]
     return Outcome(lines, domain_verdicts(lines), partial(_draw_domains, lines))
 
 
@@ -177,6 +185,7 @@ def domain_verdicts(lines: Lines) -> list[Verdict]:
         if one["matcher"] == DYNAMIC
     }
     tables = {count: shapes[f"{count} predicates"] for count in PREDICATES}
+    narrow, wide = by_domain[DOMAINS[0]][DYNAMIC], by_domain[DOMAINS[-1]][DYNAMIC]
     falls = {
         name: all(by_domain[b][name].total <= NOISE * by_domain[a][name].total for a, b in pairwise(DOMAINS))
         for name in MAKERS
@@ -193,7 +202,8 @@ def domain_verdicts(lines: Lines) -> list[Verdict]:
             "RR-20",
             all(falls.values()),
             "; ".join(f"{name}: {text}" for name, text in shown.items()),
-            "at large domains phase 1 dominates, and it does not get faster",
+            measured=f"from the smallest domain to the largest, dynamic's phase 1 goes from {us(narrow.first)} "
+            f"to {us(wide.first)}, and phase 2 from {us(narrow.second)} to {us(wide.second)}",
         ),
         decided(
             "RR-21",

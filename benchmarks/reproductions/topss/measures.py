@@ -27,9 +27,9 @@ def interleaved(
     for _ in range(passes):
         for name, call in calls.items():
             answers.pop(name, None)
-            begin = time.perf_counter()
+            begin = time.process_time()
             answers[name] = call()
-            times[name].append(time.perf_counter() - begin)
+            times[name].append(time.process_time() - begin)
     return {name: statistics.median(seconds) for name, seconds in times.items()}, answers
 
 
