@@ -26,7 +26,7 @@ from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 
 BATCH_EVENTS, BATCHES, PASSES, ROUNDS = 1_000, 8, 5, 7
-STALLED = 100
+STALLED, STALLED_ROUNDS = 100, 5
 UPLOAD_BYTES = 3 << 20
 Matched = list[list[str]]
 
@@ -87,15 +87,15 @@ class Bench:
         listen = "GET /v1/notifications?owner=all"
         self._open(listen).close()  # its feed lingers, so both sides pay for notifications
         ratios = []
-        for _ in range(ROUNDS):
-            alone = self._round(self.by_http, 2)
+        for _ in range(STALLED_ROUNDS):
+            alone = self._round(self.by_http, 1)
             with contextlib.ExitStack() as sockets:
                 for _ in range(STALLED):
                     sockets.enter_context(self._open(listen))
                     sockets.enter_context(self._open("POST /v1/events", UPLOAD_BYTES))
                 time.sleep(1)  # until then an upload does not count as slow
                 self._round(self.by_http, 1)  # fills the readers' socket buffers
-                ratios.append(100 * self._round(self.by_http, 2) / alone)
+                ratios.append(100 * self._round(self.by_http, 1) / alone)
                 print(f"gateway memory: {self._gateway.memory_info().rss >> 20} MiB")
         _report(f"rate beside {STALLED} stalled readers and {STALLED} stalled uploads, %", ratios)
 

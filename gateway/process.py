@@ -28,7 +28,9 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
 
     from pubsub_cluster.gateway.app import create_app
     from pubsub_cluster.gateway.http.connections import IDLE_S_MAX, LimitedProtocol
+    from pubsub_cluster.system.memory import keep_memory
 
+    keep_memory()
     app = create_app(data_dir)
 
     class Server(uvicorn.Server):

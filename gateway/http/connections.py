@@ -13,6 +13,8 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 CONNECTIONS_MAX = 2_048
 IDLE_S_MAX = 75  # above the 60 s after which many proxies drop an idle connection
 STALL_S_MAX = 60.0
+LARGE_READ_BYTES = 2 << 20  # with asyncio's 256 KiB, a batch takes several trips through the whole stack
+LARGE_READERS_MAX = 32  # a read is buffered before the body budget counts it
 
 
 class LimitedProtocol(H11Protocol):
@@ -30,6 +32,8 @@ class LimitedProtocol(H11Protocol):
         """Accept a connection. At the limit, drop the one that has been idle longest, possibly this one."""
         super().connection_made(transport)
         self._idle_timer = self.loop.call_later(IDLE_S_MAX, self._drop_if_idle)
+        if len(self.connections) <= LARGE_READERS_MAX and hasattr(transport, "max_size"):
+            transport.max_size = LARGE_READ_BYTES
         if len(self.connections) > CONNECTIONS_MAX:
             idle = (one for one in self.connections if isinstance(one, LimitedProtocol) and one.is_idle)
             min(idle, key=lambda one: one._idle_timer.when())._drop_if_idle()

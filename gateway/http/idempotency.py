@@ -28,11 +28,11 @@ class _Stored(NamedTuple):
 
 
 class ResponseCache:
-    """Recent successful responses, by account and key. A failed request may be tried again."""
+    """Recent successful responses, by account, method and key. A failed request may be tried again."""
 
     def __init__(self) -> None:
-        self._stored: dict[tuple[str, str], _Stored] = {}
-        self._running: set[tuple[str, str]] = set()
+        self._stored: dict[tuple[str, ...], _Stored] = {}
+        self._running: set[tuple[str, ...]] = set()
         self._size_bytes = 0
 
     async def respond(
@@ -44,8 +44,8 @@ class ResponseCache:
             raise CallerError(
                 "invalid Idempotency-Key", seen=name, limit="1 to 255 printable ASCII characters"
             )
-        key = repr(request.state.caller.identity), name
-        target = request.method, request.scope["path"], request.scope["query_string"]
+        key = repr(request.state.caller.identity), request.method, name
+        target = request.scope["path"], request.scope["query_string"]
         fingerprint = hash((target, len(body), zlib.crc32(body)))
         if key in self._running:
             raise CallerError(
@@ -65,7 +65,7 @@ class ResponseCache:
         await send({"type": "http.response.body", "body": stored.body})
 
     async def _record(
-        self, key: tuple[str, str], fingerprint: int, run: Callable[[Send], Awaitable[None]]
+        self, key: tuple[str, ...], fingerprint: int, run: Callable[[Send], Awaitable[None]]
     ) -> _Stored:
         messages: list[Message] = []
 
