@@ -86,7 +86,8 @@ class Callers:
         """Give a token's verified caller; raises `AuthenticationError` or `BusyError`."""
         if token not in self._by_token and len(self._by_token) >= CALLERS_MAX:
             await self._evict()
-        caller = self._by_token[token] = self._by_token.pop(token, None) or Caller(self._data_dir, token)
+        known = self._by_token.pop(token, None)
+        caller = self._by_token[token] = known or Caller(self._data_dir, token)
         caller.use_count += 1
         try:
             await caller.verify(age_s_max)
