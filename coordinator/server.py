@@ -101,7 +101,7 @@ class Coordinator:
     ----------
     config : ClusterConfig
     on_ready : callable, optional
-        Called once with the status when every worker is ready.
+        Called once with the status when the first workers are ready.
     parent_pid : int, optional
         Stop when this process ends.
     jobs : dict of int to Job, optional
@@ -375,6 +375,7 @@ class Coordinator:
     def _run_timers(self, now_s: float) -> None:
         """Run periodic work."""
         self.carry_out(self.scheduler.tick(now_s))
+        self._report_ready()  # a resize may have removed the last worker that was starting
         self.delivery.tick(now_s)
         self.durable.tick(now_s)
         if self.tuner.hangs(now_s):
@@ -652,8 +653,7 @@ class Coordinator:
                     self.building.unlinked(segment)
 
     def _report_ready(self) -> None:
-        ready = self._serving and all(worker.ready for worker in self.scheduler.workers.values())
-        if not ready or self._was_ready:
+        if self._was_ready or not (self._serving and self.scheduler.pool_manager.has_started):
             return
         self._was_ready = True
         count, seconds = self.registry.live_count, time.monotonic() - self.started_s

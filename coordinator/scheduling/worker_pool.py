@@ -152,6 +152,12 @@ class PoolManager:
         self.leaving: list[Worker] = []
         new = self.pool.grow(replicas, list(range(shards * replicas)))
         self.workers = {worker.worker_idx: worker for worker in new}
+        self._first = new
+
+    @property
+    def has_started(self) -> bool:
+        """Whether each of the first workers is ready or was replaced; resizes add none to wait for."""
+        return all(worker.ready for worker in self.pool.members if worker in self._first)
 
     @property
     def resizing(self) -> tuple[int, int] | None:

@@ -24,12 +24,13 @@ from pubsub_cluster.language.errors import PubSubError, StartError
 from pubsub_cluster.shm.segments.owner import list_segments
 
 WORKER, TUNER, COORDINATOR = "worker", "tuner", "coordinator"
-RETAINER, KEEPER = "retainer", "keeper"
+RETAINER, KEEPER, COMPILER = "retainer", "keeper", "compiler"
 _MODULES = {
     WORKER: b"workers.process",
     TUNER: b"tuner.process",
     RETAINER: b"workers.retained.process",
     KEEPER: b"coordinator.maintenance.process",
+    COMPILER: b"subscriptions.compiler_process",
 }
 _KEEPING = (
     "keeper.task keeper.send packed.add packed.sync packed.finish packed.rename packed.names "
@@ -94,6 +95,7 @@ class Killer:
         self.kills: Counter[str] = Counter()
         self.named: Counter[str] = Counter()
         self.restart_s: list[float] = []
+        self.point_wait_s = POINT_WAIT_S
         self._points_dir = points_dir
         self._misses: Counter[str] = Counter()  # in a row, by instant: each shortens the next wait for it
         self._draw = draw
@@ -102,8 +104,8 @@ class Killer:
     def kill(self, kind: str) -> bool:
         """Kill a process of this kind, at a named instant or now; return whether one was killed."""
         chance = self._draw.random()
-        if chance < 0.5:
-            done = self._at_point(self._point(POINTS[kind][0]), kind)
+        if chance < 0.5 and kind in POINTS:
+            done = self._at_point(self._point(POINTS[kind][0]), kind) or self._now(kind)
         else:
             done = self._now(kind)
             if (
@@ -136,7 +138,7 @@ class Killer:
         start_s = time.monotonic()
         nudged = False
         name = point.partition(".")[2]
-        wait_s = max(POINT_WAIT_S / 4 ** self._misses[name], 2 * NUDGE_AFTER_S)
+        wait_s = max(self.point_wait_s / 4 ** self._misses[name], 2 * NUDGE_AFTER_S)
         while path.exists() and time.monotonic() < start_s + wait_s:
             time.sleep(0.002)
             if not nudged and time.monotonic() > start_s + NUDGE_AFTER_S:

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 from catalogue_model import Answer, CatalogueModel, OwnerRows, owner_of, rows_of_owner
-from killer import COORDINATOR, KEEPER, RETAINER, SHAPES, WORKER
+from killer import COMPILER, COORDINATOR, KEEPER, RETAINER, SHAPES, WORKER
 from retained_model import RetainedModel
 
 from pubsub_cluster.client import Client
@@ -30,6 +30,7 @@ from pubsub_cluster.client.changes import results_of
 from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.client.pending import Pending
+from pubsub_cluster.coordinator.subscriptions.staging import QUICK_SIZE_BYTES_MAX
 from pubsub_cluster.language.errors import (
     AuthenticationError,
     ClusterError,
@@ -55,6 +56,8 @@ RETAINED_SHARE = 0.3
 RETAINED_S = 8.0
 BACKUP_PAUSE_S_MAX = 6.0
 ROTATION_PAUSE_S = 3.0
+COMPILE_PAUSE_S = 1.0
+LONG_TEXT = "x" * QUICK_SIZE_BYTES_MAX
 
 
 class _Sent(NamedTuple):
@@ -131,7 +134,7 @@ class Load:
         if with_resizes and not self.login:
             jobs.append((self._resize, (random.Random(f"r-{seed}"),)))
         if not self.login:
-            jobs.append((self._rotate, ()))
+            jobs += [(self._rotate, ()), (self._compile, ())]
             jobs.append((self._back_up, (random.Random(f"b-{seed}"),)))
         for job, arguments in jobs:
             thread = threading.Thread(target=self._guarded, args=(job, arguments), daemon=True)
@@ -340,6 +343,26 @@ class Load:
             if op is Op.SUBSCRIBE and not isinstance(result, PubSubError):
                 self.model.handle_given(name, int(result["handle"]))
 
+    def _compile(self) -> None:
+        """Keep the compiler process in use, in a tenant of its own. Only its death may refuse an update."""
+        with self.connect(tenant="compiled") as client:
+            _wait_for_cluster(client)
+            stored = "n = 0"
+            client.subscribe(stored, id="long")
+            while not self.stopping.wait(COMPILE_PAUSE_S):
+                expression = f'n = {self.counts["long expressions compiled"]} OR text = "{LONG_TEXT}"'
+                try:
+                    client.update("long", expression)
+                    stored = expression
+                    self.count("long expressions compiled")
+                except ClusterError as error:
+                    self.count("compilations failed")
+                    self.stopping.wait(COMPILE_PAUSE_S)  # until the killer has counted
+                    if self.counts["compilations failed"] > self.kills[COMPILER]:
+                        self.model.breach(f"an update failed although no compiler died: {error}")
+                if [one["expr"] for one in client.describe_many(["long"], expressions=True)] != [stored]:
+                    self.model.breach("the long expression is not the last one acknowledged")
+
     # ---- the operator --------------------------------------------------------------------------
 
     def _resize(self, draw: random.Random) -> None:
@@ -348,8 +371,6 @@ class Load:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * RESIZE_PAUSE_S_MAX):
                 try:
-                    if not all(worker["ready"] for worker in client.status()["workers"]):
-                        continue  # on a slow host, resizes would replace workers faster than they start
                     client.resize(*draw.choice(SHAPES), wait=False)
                     self.count("resizes")
                 except ClusterError:

@@ -1,7 +1,7 @@
 """Kill a cluster's processes under load and check everything that it says: ``make faults MINUTES=2``.
 
     python tests/faults/run.py --minutes 2
-    python tests/faults/run.py --kills 500                      (of all kinds together)
+    python tests/faults/run.py --kills 500                      (of all kinds together, in quick rounds)
     python tests/faults/run.py --kills 500,100,100 --record     (workers, coordinators, tuners)
 
 Prints one line of counts. Ends with status 1, and says why, when a promise was broken: an acknowledged
@@ -27,7 +27,7 @@ from pathlib import Path
 
 import numpy as np
 from catalogue_model import Answer
-from killer import COORDINATOR, KEEPER, RETAINER, TUNER, WORKER, Killer
+from killer import COMPILER, COORDINATOR, KEEPER, RETAINER, TUNER, WORKER, Killer
 from load import PATIENCE_S, Load
 from outcome import BREACHES_SHOWN, Outcome
 from tenant_loads import tenant_loads, total_counts
@@ -42,11 +42,13 @@ from pubsub_cluster.system.fault_points import VARIABLE
 SNAPSHOT_AFTER = 50  # changes at rest; ten times as many under load: every few seconds
 RESTORES = 4
 KILLS_WANTED = {WORKER: 500, COORDINATOR: 100, TUNER: 100}
-CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1}
+CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
 those who do not come by their instant live on."""
-QUICK_CHANCES = {WORKER: 7, TUNER: 5, RETAINER: 4, COORDINATOR: 3, KEEPER: 1}
-"""For a total count: fewer workers, since each takes seconds to load its kernels."""
+ROUND_CHANCES = {KEEPER: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8, WORKER: 1.0, COORDINATOR: 0.25}
+"""For a total count: each kind's chance to die in a round, in this order. Their restarts overlap."""
+ROUND_POINT_WAIT_S = 0.5
+ROUND_PAUSE_S = 0.12  # of publishers and churners, which leaves the CPUs to the restarts
 COUNTS_SHOWN = (
     "batches answered",
     "events judged",
@@ -57,6 +59,7 @@ COUNTS_SHOWN = (
     "resizes",
     "backups",
     "accounts rotated",
+    "long expressions compiled",
     "retained events found",
     "retained events lost, said",
     "retained searches timed out",
@@ -68,23 +71,23 @@ COUNTS_SHOWN = (
 START_S_MAX = 300.0  # a first start compiles the kernels
 SILENCE_S_MAX = 60.0  # where a machine is busy, a worker may be silent for long without hanging
 PROGRESS_BATCHES = 4  # answered between two kills, mostly; else nothing would be under load
-HURRY = 0.5  # of the kills come without waiting for that
+HURRY = 0.5  # of the single kills come without waiting for that
 CLIENT_SILENCE_S = (
     0.5  # a client asks after this silence instead of two seconds: more restarts fit into a run
 )
 
 
-def endless(draw: random.Random) -> Iterator[str]:
+def endless(draw: random.Random) -> Iterator[list[str]]:
     """Yield whom to kill, without end."""
     while True:
-        yield draw.choices(list(CHANCES), list(CHANCES.values()))[0]
+        yield draw.choices(list(CHANCES), list(CHANCES.values()))
 
 
-def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int) -> Iterator[str]:
-    """Yield whom to kill until so many of each, or in all, were."""
+def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int) -> Iterator[list[str]]:
+    """Yield whom to kill in each round until so many of each, or in all, were."""
     if isinstance(wanted, int):
         while killer.kills.total() < wanted:
-            yield draw.choices(list(QUICK_CHANCES), list(QUICK_CHANCES.values()))[0]
+            yield [kind for kind, chance in ROUND_CHANCES.items() if draw.random() < chance]
         return
     while True:
         left = {kind: number - killer.kills[kind] for kind, number in wanted.items()}
@@ -92,7 +95,7 @@ def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int)
         if not left:
             return
         others = sum(left.values()) / 20  # the retainer and the keeper have no number
-        yield draw.choices([*left, RETAINER, KEEPER], [*left.values(), others, others])[0]
+        yield draw.choices([*left, RETAINER, KEEPER], [*left.values(), others, others])
 
 
 def run(
@@ -133,6 +136,8 @@ def run(
         cluster.start()
         loads = tenant_loads(cluster, draw, killer.kills, outcome.breaches)
         for number, load in enumerate(loads):
+            if isinstance(kills, int):
+                load.pause_s, killer.point_wait_s = ROUND_PAUSE_S, ROUND_POINT_WAIT_S
             load.start(publishers, churners, seed + number, with_resizes)
         plan = endless(draw) if kills is None else by_counts(draw, killer, kills)
         _kill_for(plan, killer, loads, draw, None if seconds is None else time.monotonic() + seconds)
@@ -171,14 +176,15 @@ def run(
 
 
 def _kill_for(
-    plan: Iterator[str], killer: Killer, loads: list[Load], draw: random.Random, until_s: float | None
+    plan: Iterator[list[str]], killer: Killer, loads: list[Load], draw: random.Random, until_s: float | None
 ) -> None:
     for load in loads:
         _wait_for_progress(load)
-    for kind in plan:
+    for kinds in plan:
         if until_s is not None and time.monotonic() >= until_s:
             break
-        if killer.kill(kind) and draw.random() >= HURRY:
+        killed = [kind for kind in kinds if killer.kill(kind)]
+        if len(killed) > 1 or (killed and draw.random() >= HURRY):
             _wait_for_progress(draw.choice(loads))
         for load in loads:
             load.judge()
