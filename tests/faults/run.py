@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import faulthandler
+import itertools
 import os
 import random
 import shutil
@@ -45,8 +46,10 @@ KILLS_WANTED = {WORKER: 500, COORDINATOR: 100, TUNER: 100}
 CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
 those who do not come by their instant live on."""
-ROUND_CHANCES = {KEEPER: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8, WORKER: 1.0, COORDINATOR: 0.25}
-"""For a total count: each kind's chance to die in a round, in this order. Their restarts overlap."""
+ROUND_CHANCES = {KEEPER: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8}
+"""For a total count: each kind's chance to die in a round, before a worker or the coordinator does.
+Their restarts overlap."""
+ROUNDS_PER_COORDINATOR = 5  # more would wait for the growing delay between a worker's restarts
 ROUND_POINT_WAIT_S = 0.5
 ROUND_PAUSE_S = 0.12  # of publishers and churners, which leaves the CPUs to the restarts
 COUNTS_SHOWN = (
@@ -86,8 +89,9 @@ def endless(draw: random.Random) -> Iterator[list[str]]:
 def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int) -> Iterator[list[str]]:
     """Yield whom to kill in each round until so many of each, or in all, were."""
     if isinstance(wanted, int):
+        endings = itertools.cycle([[COORDINATOR]] + [[WORKER]] * (ROUNDS_PER_COORDINATOR - 1))
         while killer.kills.total() < wanted:
-            yield [kind for kind, chance in ROUND_CHANCES.items() if draw.random() < chance]
+            yield [kind for kind, chance in ROUND_CHANCES.items() if draw.random() < chance] + next(endings)
         return
     while True:
         left = {kind: number - killer.kills[kind] for kind, number in wanted.items()}

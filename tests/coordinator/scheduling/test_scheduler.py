@@ -254,3 +254,14 @@ def test_each_worker_of_a_team_has_a_place_of_its_own() -> None:
     assert sorted(worker.place for worker in pool_manager.workers.values()) == [0, 1, 2, 3]
     assert [worker.place for worker in pool_manager.resize(2, 3, [4, 5])] == [4, 5]
     assert [worker.place for worker in pool_manager.resize(3, 1, [6, 7, 8])] == [0, 1, 2], "another team"
+
+
+def test_a_start_does_not_wait_for_the_workers_of_a_resize() -> None:
+    for shape in ((1, 1), (1, 3), (2, 1)):
+        pools = PoolManager(1, 2)
+        pools.resize(*shape, [2, 3])
+        assert not pools.has_started
+        pools.workers[0].ready = True
+        assert pools.has_started == (shape == (1, 1))
+        pools.workers[1].ready = True
+        assert pools.has_started
