@@ -131,16 +131,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "expected cost, tables of a sample / of all": "expected matching cost, sample / all",
         },
     ),
-    "drift": Table(
-        "drift",
-        _modules("drift"),
-        _as_named(
-            "no change, last window / first",
-            "rebuilt, last window / first",
-            "dynamic, last window / first",
-            "dynamic / rebuilt, worst hour",
-        ),
-    ),
     "trees": lambda: provenance(read("trees"), "trees", _modules("trees --keep")),
     "text-search": Table(
         "text_search",

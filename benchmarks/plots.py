@@ -1,4 +1,4 @@
-"""Draw the plots of ``docs/performance.md`` from the CSV: time and memory against size, drift against time.
+"""Draw the plots of ``docs/performance.md`` from the CSV: time and memory against size.
 
     python -m pubsub_cluster.benchmarks.plots
 
@@ -10,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from pubsub_cluster.benchmarks.drift import STRATEGIES
 from pubsub_cluster.benchmarks.record import ROOT, read
-from pubsub_cluster.benchmarks.workloads.drift import DRIFTS
 
 FOLDER = ROOT / "docs" / "images"
 TIME_OF = ("scan", "counting", "propagation", "propagation+prefetch")
@@ -26,19 +24,6 @@ def points(workload: str, figure: str) -> tuple[list[int], list[float]]:
         if row["workload"] == workload and row["figure"] == figure
     )
     return [size for size, _ in found], [value for _, value in found]
-
-
-def hours(workload: str, strategy: str) -> tuple[list[int], list[float]]:
-    """Return hours and throughput of one strategy of a drift experiment, at its largest size."""
-    lines = [row for row in read("drift") if row["workload"] == workload]
-    size = max((int(row["subscriptions"]) for row in lines), default=0)
-    name = f"throughput, {strategy}, hour "
-    found = sorted(
-        (int(row["figure"].removeprefix(name)), float(row["value"]))
-        for row in lines
-        if row["figure"].startswith(name) and int(row["subscriptions"]) == size
-    )
-    return [hour for hour, _ in found], [value for _, value in found]
 
 
 def growth(figure: str) -> tuple[list[int], list[float]]:
@@ -100,10 +85,6 @@ def main() -> int:
     _save("w0-memory", "W0: memory of the index", "bytes per subscription", index, log=False)
     floor = [("kernel / floor", *points("W0", "multiple of the floor"))]
     _save("w0-floor", "W0: the kernel as a multiple of the floor", "multiple", floor, log=False)
-    for workload in DRIFTS:
-        lines = [(strategy, *hours(workload, strategy)) for strategy in STRATEGIES]
-        title = f"{workload}: throughput while subscriptions drift"
-        _save(workload.lower(), title, "events/s", lines, log=False, against="simulated hours")
     for figure, title in (("events", "tasks by size"), ("tasks", "5,000,000 events")):
         lines = [("Parquet to Parquet", *growth(figure))]
         _save(

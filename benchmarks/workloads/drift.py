@@ -24,9 +24,6 @@ FULL_SIZE, FULL_RATE = 3_000_000, 50.0
 OLD_H = 2
 """Hours before the new workload begins."""
 
-HOURS = 21
-"""Until everything follows the new workload, from 18.7 h on, and two hours more."""
-
 
 @dataclass(frozen=True)
 class Drift:

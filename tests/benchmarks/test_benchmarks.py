@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import hashlib
 import json
 from types import SimpleNamespace
@@ -12,7 +11,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.benchmarks import builds, checksums, drift, retained, rivals
+from pubsub_cluster.benchmarks import builds, checksums, retained, rivals
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
@@ -195,13 +194,6 @@ def test_builds_are_timed_and_checked(monkeypatch: pytest.MonkeyPatch) -> None:
     changing.change(40)
     with pytest.raises(WrongAnswer):
         builds.check(changing, rules, layout, events)
-
-
-def test_a_drift_is_lived_through_and_summed_up() -> None:
-    options = argparse.Namespace(hours=2, tick=1_200, events=60, passes=1)
-    found = {figure.figure: figure.value for figure in drift.run(DRIFTS["DRIFT-SCHEMA"](2_000, 1), options)}
-    assert {"dynamic / rebuilt, last window", "no change, last window / first"} <= set(found)
-    assert found["throughput, dynamic, hour 2"] > 0.0
 
 
 def test_a_drift_replaces_the_oldest_by_the_new_workload() -> None:

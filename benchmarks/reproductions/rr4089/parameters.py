@@ -202,8 +202,9 @@ def domain_verdicts(lines: Lines) -> list[Verdict]:
             "RR-20",
             all(falls.values()),
             "; ".join(f"{name}: {text}" for name, text in shown.items()),
-            measured=f"from the smallest domain to the largest, dynamic's phase 1 goes from {us(narrow.first)} "
-            f"to {us(wide.first)}, and phase 2 from {us(narrow.second)} to {us(wide.second)}",
+            measured=f"from the smallest domain to the largest, dynamic's phase 1 goes from "
+            f"{us(narrow.first)} to {us(wide.first)}, and phase 2 from "
+            f"{us(narrow.second)} to {us(wide.second)}",
         ),
         decided(
             "RR-21",
