@@ -103,6 +103,8 @@ class Linter:
             yield rules.NEVER
         if _is_text(expression) and (b"[" in expression or b"between" in expression.lower()):
             yield from rules.interval_findings(decoded(expression))
+        if _is_text(expression) and any(one.value_kind is ValueKind.BOOLEAN for one in predicates):
+            yield from rules.stray_word_findings(decoded(expression), self.schema)
         if not self._clean.issuperset(predicates):
             if suspects := [one for one in predicates if one not in self._clean and self._is_suspect(one)]:
                 yield from self._of_predicates(suspects, expression)

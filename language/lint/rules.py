@@ -42,6 +42,14 @@ _INTERVALS: Final = re.compile(
     rf"|\bBETWEEN\s++(?P<lo>{_NUMBER})\s++AND\s++(?P<hi>{_NUMBER})",
     re.IGNORECASE | re.DOTALL,
 )
+_WORD: Final = r"[^\W\d][\w.-]*+"
+_LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD})*+\s*+", re.IGNORECASE)
+_WORD_AFTER_STRING: Final = re.compile(
+    rf"(?:{_QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++CASE)?\s*+(?:OR\s|\|\|)\s*+({_WORD})"
+    r"(?=\s*+(?:\Z|[)|&]|(?:AND|OR)\b)))?",
+    re.IGNORECASE | re.DOTALL,
+)
+_FLAG_NAME: Final = re.compile(r"(?:\A|[._])(?i:is|has|can|was)[_A-Z]|\A(?i:true|false)\Z")
 
 
 def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
@@ -104,6 +112,22 @@ def selector_finding(predicate: Predicate, selector: str, schema: Schema) -> Fin
         f"{cited(predicate.attribute)} is compared with the property {cited(name)}; a string needs single "
         "quotes. If you mean the property, put it in [brackets].",
     )
+
+
+def stray_word_findings(text: str, schema: Schema) -> Iterator[Finding]:
+    """Check for a bare Boolean where a heading, a keyword or one more value is more likely."""
+    lone = _LONE_WORD.fullmatch(text)
+    for word in [lone[1]] if lone else filter(None, _WORD_AFTER_STRING.findall(text)):
+        if schema.get(word) is None and not _FLAG_NAME.search(word):
+            advice = (
+                "To search for a word use CONTAINS, and start a heading with #."
+                if lone
+                else f"For one more value write IN (..., {_string(word.encode())})."
+            )
+            yield Finding(
+                "stray_word",
+                f"{cited(word)} alone tests a Boolean attribute. {advice} Add = TRUE if it is right.",
+            )
 
 
 def interval_findings(text: str) -> Iterator[Finding]:

@@ -17,8 +17,9 @@ from pubsub_cluster.language.values import check_name
         ("id;owner;expr", "CSV"),
         ("id\towner\texpr", "looks like TSV"),
         ("a = 1 AND path\tUNDR 'x'", "Did you mean UNDER"),
-        *((f"price {sign} 2 > 200", "Arithmetic is not supported") for sign in "+-*/%"),
-        ("price > - 2", "not a number"),
+        ("type = image/png", "string without quotes"),
+        ("title LIKE *bike*", "patterns go in quotes"),
+        ("1 < price < 2", "cannot be chained"),
     ],
 )
 def test_syntax_errors_name_the_likely_mistake(text: str, advice: str) -> None:

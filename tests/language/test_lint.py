@@ -19,6 +19,10 @@ MISTAKES = [
     *[("bare_word", f"a != {word}") for word in ("None", "$200", "budget-10", "CURRENT_TIMESTAMP")],
     ("bare_word", "ANY items (sku = abc)"),
     ("interval_as_list", "city in ['Amster]dam', 'Paris']"),
+    *[
+        ("stray_word", text)
+        for text in ("Alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
+    ],
     ("odd_name", "$.price > 100"),
     ("timestamp_as_string", "ts < '2026-03-05 12:00:00'"),
     ("timestamp_unit", "seen > 1767225600"),
@@ -30,7 +34,8 @@ SOUND = [
     "a >= 1 AND a <= 1", "a = 1 OR a = 2", "a = 1 AND NOT a = 2", "a PREFIX '10'", "a = '1.2.3'",
     "a > '2026-01-01'", "seen > '2026-01-01T00:00:00Z'", r"a = r'C:\temp'", r"a = 'one\ntwo'", "`a:` = 1",
     "labels = 'a' AND labels = 'b'", "ANY x (a = 1) AND ANY x (a = 2)", "x[0] = 1 AND x[1] = 2",
-    "ANY x (a = 'b_c' IGNORE CASE)", "a + 1 > b",
+    "ANY x (a = 'b_c' IGNORE CASE)", "a + 1 > b", "`urgent`", "urgent = TRUE", "user.isAdmin", "NOT urgent",
+    "a = 'b' AND urgent", "a = 'b' OR is_late", "a = 'b' OR c = TRUE", "a = \"'b' OR c)\" AND d",
 ]  # fmt: skip
 
 
