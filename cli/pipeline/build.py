@@ -87,6 +87,7 @@ def build(
         raise click.UsageError("--events and --statistics are mutually exclusive: choose one")
     schema = EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
     check_output(output, output_kinds.LAYOUT, [*subscriptions, schema_file, events, statistics_dir])
+    warnings: list[str] = []
     with Stages() as stages:
         spark = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.build.job import build as build_layouts
@@ -103,7 +104,10 @@ def build(
             parts=parts,
             part_bytes=None if part_mb is None else part_mb * MEBIBYTE,
             tell=stages.say,
+            on_warning=warnings.append,
         )
+    for summary in warnings:
+        note(f"Warning: {summary}")
     seconds = stages.seconds
     refused = made.facts["refused"]
     if as_json:

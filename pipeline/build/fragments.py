@@ -21,6 +21,7 @@ import pyarrow.parquet as pq
 from pubsub_cluster.language.arrays import I8, U1, U8
 from pubsub_cluster.language.errors import DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
@@ -100,6 +101,8 @@ class WrittenFile(NamedTuple):
         Size of the fragment's catalogue; 0 for a rejects file.
     next_handle : int
         Greater than every handle in the input.
+    findings : dict
+        The linter's, by code: the first id, its message, and the count.
     """
 
     file: str
@@ -108,6 +111,7 @@ class WrittenFile(NamedTuple):
     codes: dict[str, int]
     size_bytes: int = 0
     next_handle: int = 1
+    findings: dict[str, list[Any]] | None = None
 
 
 class FragmentWriter:
@@ -138,6 +142,8 @@ class FragmentWriter:
         self._fragment_rows = fragment_rows
         self._name = uuid.uuid4().hex
         self._read = ExpressionReader(schema, limits)
+        self._linter = Linter(schema)
+        self._findings: dict[str, list[Any]] = {}
         self._last_id: str | None = None
         self._number = 0
         self._refused = _RejectWriter(folder / f"{self._name}.parquet")
@@ -222,6 +228,8 @@ class FragmentWriter:
             kept = encode_metadata(_decoded(metadata), self._limits)
         expression = expression_bytes(text)
         form = self._read.form_of(expression)
+        for code, message in self._linter.check(form, expression, valid_from, valid_until):
+            self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
         return name, owner, form, valid_from, valid_until, expression, kept, handle
 
@@ -241,10 +249,11 @@ class FragmentWriter:
             out.add("metadata", np.frombuffer(msgspec.msgpack.encode(self._metadata), np.uint8))
             out.finish({"counts": list(packed.counts)})
         self._number += 1
+        findings, self._findings = self._findings, {}
         self._begin()
         size_bytes = sum(column.nbytes for column in packed.columns.values())
         next_handle = int(handles.max(initial=0)) + 1
-        return WrittenFile(file, "fragment", counts.rows, {}, size_bytes, next_handle)
+        return WrittenFile(file, "fragment", counts.rows, {}, size_bytes, next_handle, findings)
 
 
 class _RejectWriter:

@@ -29,6 +29,7 @@ from pyspark.sql import functions as F
 from pubsub_cluster.language.errors import CallerError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.build import generations, tasks
 from pubsub_cluster.pipeline.build.fragments import COLUMNS, WrittenFile
@@ -74,6 +75,7 @@ def build(
     part_bytes: int | None = None,
     max_bytes: int | None = None,
     tell: Callable[[str], None] = lambda _: None,
+    on_warning: Callable[[str], None] = lambda summary: warn(summary, SubscriptionWarning),
 ) -> LayoutGeneration:
     """Build and activate the next generation of a layout folder.
 
@@ -103,6 +105,8 @@ def build(
         Size limit for the tables and clause clusters of each part.
     tell : callable
         Called with the name of each stage.
+    on_warning : callable
+        Called once for each kind of likely mistake. The default issues a `SubscriptionWarning`.
 
     Returns
     -------
@@ -157,7 +161,20 @@ def build(
         made = _finish_generation(begun, reported, len(placed))
     # Not undone on an error: a write that reports a failure may yet have activated the generation.
     generations.publish(target.parent, made)
+    for summary in _warning_summaries(fragments):
+        on_warning(summary)
     return made
+
+
+def _warning_summaries(fragments: Sequence[WrittenFile]) -> Iterator[str]:
+    """Yield the first finding of each kind, with the number of such findings."""
+    by_code: dict[str, list[list[Any]]] = {}
+    for fragment in fragments:
+        for code, found in (fragment.findings or {}).items():
+            by_code.setdefault(code, []).append(found)
+    for code, entries in sorted(by_code.items()):
+        name, message, _ = min(entries)
+        yield f"subscription {name!r}: {message} ({sum(count for *_, count in entries):,} in all) [{code}]"
 
 
 @contextmanager
