@@ -15,7 +15,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, discard_stdout, note, reported_os_error, reporting
 from pubsub_cluster.cli.interrupts import run_interruptibly
-from pubsub_cluster.language.user_warnings import PubSubWarning
+from pubsub_cluster.language.user_warnings import EventValueWarning, PubSubWarning
 
 COMMANDS: dict[str, str] = {
     "start": "pubsub_cluster.cli.cluster.start:start",
@@ -92,6 +92,8 @@ class LazyGroup(click.Group):
         """Run a command with uniform error reporting."""
         # Commands print refusals and findings themselves, with file names and line numbers.
         with reporting(ctx), warnings.catch_warnings(action="ignore", category=PubSubWarning):
+            warnings.simplefilter("always", EventValueWarning)
+            warnings.showwarning = lambda message, *_, **__: note(f"Warning: {message}")
             return super().invoke(ctx)
 
 

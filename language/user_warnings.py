@@ -23,6 +23,10 @@ class RefusedEventWarning(PubSubWarning):
     """Events of a batch were refused, and so matched nothing."""
 
 
+class EventValueWarning(PubSubWarning):
+    """Events were accepted, but a value was probably not read as intended."""
+
+
 def warn(message: str, category: type[PubSubWarning]) -> None:
     """Issue a warning that points at the first caller outside this package."""
     frame = sys._getframe()

@@ -41,7 +41,12 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.lint.findings import Finding
     from pubsub_cluster.language.schema import Attribute, Schema
     from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point
-    from pubsub_cluster.language.user_warnings import PubSubWarning, RefusedEventWarning, SubscriptionWarning
+    from pubsub_cluster.language.user_warnings import (
+        EventValueWarning,
+        PubSubWarning,
+        RefusedEventWarning,
+        SubscriptionWarning,
+    )
     from pubsub_cluster.preview.report import Preview
     from pubsub_cluster.readers import read_batches, read_events, read_subscriptions
 
@@ -58,6 +63,7 @@ __all__ = [
     "DuplicateIdError",
     "Engine",
     "EventError",
+    "EventValueWarning",
     "ExpressionError",
     "Finding",
     "ForbiddenError",
@@ -119,6 +125,7 @@ _HOMES = {
     "ProtocolError": "language.errors",
     "PubSubError": "language.errors",
     "PubSubWarning": "language.user_warnings",
+    "EventValueWarning": "language.user_warnings",
     "RefusedEventWarning": "language.user_warnings",
     "QuotaError": "language.errors",
     "ReplyTimeoutError": "language.errors",

@@ -32,10 +32,13 @@ from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.reporting import report_refused
 from pubsub_cluster.client.session import Session, ask_in_order
+from pubsub_cluster.client.timestamp_units import UnitCheck
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.errors import CallerError, PubSubError
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import validity_us
+from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
 
@@ -53,6 +56,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         self._session = session
         self._publisher = publisher
         self._catalogue = CatalogueCalls(session)
+        self._units: UnitCheck | None = None
 
     @property
     def publisher(self) -> str:
@@ -374,6 +378,12 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         valid_until: Validity | None = None,
     ) -> Publication:
         size_bytes_max, events_max = await self._catalogue.batch_limits()
+        if self._units is None:
+            schema = (await self._session.hello()).get("schema")
+            self._units = UnitCheck(Schema.from_json(schema) if schema else EMPTY_SCHEMA)
+        if self._units.pending:
+            batch = payload_of(batch)
+            self._units.look_at(batch)
         fields = self._batch_fields(batch_id)
         if at is not None:
             fields["at"] = _timestamp("at", at)

@@ -23,6 +23,7 @@ from pubsub_cluster.client.changes import (
 )
 from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.client.reporting import report_findings, report_refused
+from pubsub_cluster.client.timestamp_units import UnitCheck
 from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.embedded import saving
@@ -84,6 +85,7 @@ class Engine:
         self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1))
         self._matcher = Matcher(self._table, sampling)
         self._table.registry.linter.real_clock = not injected_clock
+        self._units = UnitCheck(schema)
         self._clock = Clock(injected_clock)
         self._has_injected_clock = injected_clock
         self._generation_offset = 0
@@ -219,6 +221,8 @@ class Engine:
             The event is refused.
         """
         format, document = document_of(event)
+        if self._units.pending:
+            self._units.look_at(payload_from_documents(format, [document]))
         if at is not None:
             at = timestamp_of(at)
             if not self._has_injected_clock:
@@ -257,6 +261,8 @@ class Engine:
     def _publish(self, payload: Payload, at: int | None, ids: bool) -> Matches:
         table = self._table
         check_payload(payload.header, payload.buffers, table.limits)
+        if self._units.pending:
+            self._units.look_at(payload)
         if at is not None:
             at = timestamp_of(at)
         with self._lock:
