@@ -61,6 +61,7 @@ class BatchShape:
         self.sizes = sizes
         self.event_count: int = batch["event_count"]
         self.format: str = batch["format"]
+        self.times: dict[str, str] | None = batch.get("times")
         columns = batch.get("columns", [])
         widths = {_width(column) for column in columns}
         self.part_bytes: int = self.event_count * max(widths, default=0)

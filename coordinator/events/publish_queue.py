@@ -106,7 +106,9 @@ class Publication(msgspec.Struct):
         """Return whether the two publications can be coalesced, ignoring size."""
         mine, others = self.form, other.form
         alike = mine is others or (mine.format == others.format and not (mine.is_dense or others.is_dense))
-        return alike and self.at == other.at and not (self.alone or other.alone)
+        return (
+            alike and mine.times == others.times and self.at == other.at and not (self.alone or other.alone)
+        )
 
     @property
     def extent(self) -> int:
@@ -245,5 +247,5 @@ def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
         documents.append(events)
         end += len(events)
     offsets = np.concatenate(ends)
-    header = {"format": group[0].form.format, "event_count": len(offsets) - 1, **tenants}
+    header = {**group[0].form.batch, "event_count": len(offsets) - 1, **tenants}
     return orjson.dumps(header), [offsets.view(np.uint8).data, b"".join(documents)]

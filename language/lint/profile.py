@@ -90,6 +90,17 @@ class EventProfile:
                         yield Finding(
                             "type_mismatch", f"{cited(name)} is used in arithmetic but holds no number."
                         )
+                    elif (
+                        not operand.as_number
+                        and set(self._kinds[name]) == {frozenset({"number", "string"})}
+                        and len(operand.path) == 1
+                        and scope is None
+                    ):
+                        yield Finding(
+                            "type_mismatch",
+                            f"{cited(name)} is used in arithmetic but holds both a number and a string, as "
+                            "an undeclared time column does. Declare it as a timestamp.",
+                        )
 
     def _is_other_sns_form(self, name: str) -> bool:
         """Return whether a missing name is expected: SNS filters cover both messages and plain bodies."""

@@ -22,6 +22,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.decode_columns import decode_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, decode_rows
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
+from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
 
 
@@ -90,6 +91,7 @@ def exact_values(
     if header["format"] == "columns":
         raw = decode_columns(header, buffers, reader)
         return (event_values(raw, at) for at in event_idxs)
+    buffers = with_times(header, buffers, schema)
     offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
     documents = (data[offsets[at] : offsets[at + 1]] for at in event_idxs)
     return (reader.flatten(decode_event(document, header["format"])) for document in documents)
@@ -97,11 +99,13 @@ def exact_values(
 
 def flat_events(payload: Payload, schema: Schema, limits: Limits) -> Iterator[FlatEvent | EventError]:
     """Yield each event's canonical values or its error. Documents are decoded lazily, for time limits."""
+    buffers: Sequence[Buffer]
     header, buffers, _ = payload
     if header["format"] == "columns":
         raw = decode_payload(header, buffers, schema, limits)
         yield from (raw.refused.get(at) or event_values(raw, at) for at in range(raw.event_count))
         return
+    buffers = with_times(header, buffers, schema)
     reader, data = event_reader(schema, limits), memoryview(buffers[1])
     for start, stop in pairwise(np.frombuffer(buffers[0], "<i8").tolist()):
         try:

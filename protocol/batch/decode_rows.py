@@ -36,6 +36,7 @@ from pubsub_cluster.language.values import (
     number_keys_int64,
 )
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, Buffer
+from pubsub_cluster.protocol.batch.row_times import with_times
 
 _SCALARS = frozenset({int, float, str, bool, type(None)})
 
@@ -69,6 +70,7 @@ def decode_rows(
     With `picked`, only these events, numbered in their order here.
     """
     batch_format: str = header["format"]
+    buffers = with_times(header, buffers, reader.schema)
     offsets = np.frombuffer(buffers[0], dtype="<i8").tolist()
     data = memoryview(buffers[1])
     events: list[Any] = []

@@ -8,7 +8,8 @@ Formats, by ``header["format"]``; every header has ``event_count`` (n), integers
   (k = n, or the last offset): ``int64[k]``, ``int32[k]``, ``int16[k]``, ``int8[k]``, ``float64[k]``, for
   ``bool`` ``uint8[k]``, for ``utf8`` two buffers, ``offsets int64[k + 1]`` and the bytes.
 
-An ``int64`` column with ``"time"`` holds microseconds since the epoch (`datetimes.TIME_KINDS`).
+An ``int64`` column with ``"time"`` holds microseconds since the epoch (`datetimes.TIME_KINDS`). So do the
+members of ``msgpack`` rows that ``header["times"]`` names (`row_times`).
 
 Only encoding errors are detected here; the cluster validates the events. `python_values` converts the values
 that JSON lacks.
@@ -32,7 +33,7 @@ from pubsub_cluster.language.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.protocol.batch.datetimes import iso_texts, time_kind, timestamps_of
+from pubsub_cluster.protocol.batch.datetimes import time_kind, timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
 from pubsub_cluster.protocol.batch.from_pandas import (
     columns_of_pandas,
@@ -223,7 +224,10 @@ def payload_from_columns(columns: Any) -> Payload:
     for name, column in prepared.items():
         encoded = column.encoded()
         if encoded is None:
-            return payload_from_dicts(_as_rows(prepared, event_count))
+            payload = payload_from_dicts(_as_rows(prepared, event_count))
+            if times := {name: column.time for name, column in prepared.items() if column.time}:
+                payload.header["times"] = times
+            return payload
         column_type, is_masked, column_buffers = encoded
         described.append({"name": name, "type": column_type, "valid": is_masked, "many": False})
         if column.time is not None:
@@ -365,9 +369,7 @@ def _array_buffers(
 
 def _as_rows(columns: Mapping[str, _Column], event_count: int) -> list[dict[str, Any]]:
     rows: list[dict[str, Any]] = [{} for _ in range(event_count)]
-    for name, (values, valid, time) in columns.items():
-        if time is not None:
-            values = iso_texts(np.asarray(values), time)
+    for name, (values, valid, _) in columns.items():
         listed = values if isinstance(values, list) else values.tolist()
         kept = [True] * event_count if valid is None else valid.tolist()
         for row, value, is_kept in zip(rows, listed, kept, strict=True):

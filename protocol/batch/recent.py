@@ -86,7 +86,8 @@ def _subset(payload: Payload, count: int) -> Payload:
     if header["format"] != "columns":
         offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
         bounds = zip(offsets[picked].tolist(), offsets[picked + 1].tolist(), strict=True)
-        return payload_from_documents(header["format"], [bytes(data[start:stop]) for start, stop in bounds])
+        rows = payload_from_documents(header["format"], [bytes(data[start:stop]) for start, stop in bounds])
+        return rows._replace(header=header | rows.header)
     if len(header["columns"]) > _PICKED_COLUMNS_MAX:
         return slice_payload(payload, 0, count)
     views = [pick_events(view, picked) for view in split_columns(header, buffers)]

@@ -20,7 +20,8 @@ from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.batch.datetimes import TIME_KINDS
 from pubsub_cluster.protocol.batch.payload import Buffer
 
-FORMATS = ("json", "msgpack", "columns")
+_FORMAT_KEYS = {"json": (), "msgpack": ("times",), "columns": ("columns",)}
+FORMATS = tuple(_FORMAT_KEYS)
 INTEGER_BYTES = {"int64": 8, "int32": 4, "int16": 2, "int8": 1}
 """Bytes per value of each integer column type."""
 COLUMN_TYPES = (*INTEGER_BYTES, "float64", "bool", "utf8")
@@ -150,7 +151,7 @@ def check_header(header: Any, limits: Limits) -> None:
     batch_format = header.get("format")
     if batch_format not in FORMATS:
         raise ProtocolError("unknown format of a batch", seen=batch_format, limit=list(FORMATS))
-    _check_keys(header, {"format", "event_count"} | ({"columns"} if batch_format == "columns" else set()))
+    _check_keys(header, {"format", "event_count", *_FORMAT_KEYS[batch_format]})
     event_count = header.get("event_count")
     if type(event_count) is not int or event_count < 0:
         raise ProtocolError("event_count of a batch is not a count", seen=event_count)
@@ -163,6 +164,20 @@ def check_header(header: Any, limits: Limits) -> None:
     )
     if batch_format == "columns":
         _check_column_list(header.get("columns"), limits)
+    elif "times" in header:
+        _check_times(header["times"], limits)
+
+
+def _check_times(times: Any, limits: Limits) -> None:
+    if not isinstance(times, Mapping) or not all(kind in TIME_KINDS for kind in times.values()):
+        raise ProtocolError("`times` does not map names to kinds of time", seen=times, limit=list(TIME_KINDS))
+    check_limit(
+        "attributes_per_event_max",
+        len(times),
+        limits.attributes_per_event_max,
+        "time columns in a batch",
+        "Send them as text.",
+    )
 
 
 def _check_column_list(columns: Any, limits: Limits) -> None:

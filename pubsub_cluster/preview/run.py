@@ -21,6 +21,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import compile_within_budget, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
+from pubsub_cluster.language.values import is_wide
 from pubsub_cluster.preview.cost import CostEstimator
 from pubsub_cluster.preview.report import Preview
 from pubsub_cluster.protocol.batch.datetimes import iso_texts
@@ -140,7 +141,8 @@ def preview_all(
 
 def _example(payload: Payload, event_idx: int) -> dict[str, Any]:
     event: dict[str, Any] = msgspec.json.decode(event_as_json(payload.header, payload.buffers, event_idx))
-    for column in payload.header.get("columns", ()):
-        if "time" in column and type(value := event.get(column["name"])) is int:
-            (event[column["name"]],) = iso_texts(np.array([value], np.int64), column["time"])
+    times = {one["name"]: one["time"] for one in payload.header.get("columns", ()) if "time" in one}
+    for name, kind in payload.header.get("times", times).items():
+        if type(value := event.get(name)) is int and not is_wide(value):
+            (event[name],) = iso_texts(np.array([value], np.int64), kind)
     return event

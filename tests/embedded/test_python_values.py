@@ -20,6 +20,7 @@ from pubsub_cluster import (
     CallerError,
     Engine,
     EventError,
+    EventValueWarning,
     Limits,
     RefusedEventWarning,
     Schema,
@@ -129,11 +130,39 @@ def test_unused_gaps_and_times_do_not_refuse_an_event() -> None:
     assert engine.publish([{"price": 120, "ts": ts} for ts in times]).match_count == 4
 
 
-def test_an_undeclared_time_column_is_text_and_microseconds() -> None:
-    engine, frame = Engine(), pd.DataFrame({"ts": [TEN], "a": [1]})
-    for text in ("a = 1", "ts = '2026-03-05T10:00:00Z'", f"ts = {SECONDS}000000"):
-        engine.subscribe(text)
-        assert engine.publish(frame).match_count == len(engine)
+@pytest.mark.parametrize("other", [1, [1, 2], Decimal(1)])
+def test_an_undeclared_time_column_is_text_and_microseconds(other: Any) -> None:
+    engine, frame = Engine(), pd.DataFrame({"ts": [TEN, TEN + HOUR, None], "a": [other] * 3})
+    for constant in ("'2026-03-05T10:00:00Z'", SECONDS * 10**6):
+        for text, counts in {
+            f"ts = {constant}": [1, 0, 0],
+            f"ts != {constant}": [0, 1, 0],
+            f"ts > {constant} OR ts IS NULL": [0, 1, 1],
+        }.items():
+            engine.subscribe(text, id="x")
+            assert engine.publish(frame).counts.tolist() == counts, text
+            assert engine.preview(text).match_rate == sum(counts) / 3
+            engine.unsubscribe("x")
+    assert "Declare it as a timestamp" in engine.preview("ts - 5 > 0", frame).warnings[0].message
+
+
+@pytest.mark.parametrize("domain", ["integer", "timestamp"])
+def test_a_declared_time_column_beside_lists_is_microseconds(domain: Any) -> None:
+    engine = Engine(Schema((Attribute("ts", domain),)))
+    engine.subscribe(f"ts / 1000000 = {SECONDS}")
+    assert engine.publish(pd.DataFrame({"ts": [TEN], "a": [[1]]}), strict=True).match_count == 1
+
+
+@pytest.mark.filterwarnings("error::pubsub_cluster.EventValueWarning")
+def test_seconds_on_a_timestamp_without_a_unit_warn_once() -> None:
+    schema = Schema((Attribute("v", "timestamp"),))
+    for call, batch in [(Engine.match, {"v": SECONDS}), (Engine.publish, {"v": [None, SECONDS * 1_000]})]:
+        engine = Engine(schema)
+        with pytest.warns(EventValueWarning, match="`v` is .* 1970"):
+            call(engine, batch)
+        call(engine, batch)
+    for value in (SECONDS * 10**6, "1970-02-01", 0):
+        Engine(schema).match({"v": value})
 
 
 @pytest.mark.parametrize("limits", [Limits(events_per_batch_max=7), Limits(batch_size_bytes_max=100)])

@@ -23,6 +23,7 @@ from pubsub_cluster.language.schema.event_types import checked_batch
 from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.tenants import raw_with_tenants
 from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
 from pubsub_cluster.workers.events.flat_batch import (
@@ -87,6 +88,7 @@ class EventBatch:
         self.names = names
         self._decode = (header, buffers, schema, limits)
         if header["format"] in DECODERS:
+            buffers = with_times(header, buffers, schema)
             documents, offsets = memoryview(buffers[1]).cast("B"), np.frombuffer(buffers[0], np.int64)
             self.documents = documents, offsets, header["format"]
             self._take((scanner or Scanner(names)).read(*self.documents))

@@ -264,3 +264,10 @@ def test_known_forms_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) 
     heads = [known[1].head(count) for count in (2, 3, 4)]
     assert known[1].head(4) is heads[2]
     assert known[1].head(2) == heads[0] and known[1].head(2) is not heads[0]
+
+
+def test_rows_with_time_columns_are_joined_only_with_their_like() -> None:
+    plain = publication(0, [{"ts": 1}])
+    timed = [replace(plain, form=BatchShape(plain.form.batch | {"times": {"ts": "utc"}})) for _ in range(2)]
+    assert timed[0].goes_with(timed[1]) and not plain.goes_with(timed[0])
+    assert msgspec.json.decode(joined(timed)[0])["times"] == {"ts": "utc"}
