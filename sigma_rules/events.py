@@ -8,6 +8,7 @@ Any faster reader must give the same guarantees:
 3. A missing field that has an alias is added with the values of the field that it names, if the event has
    that one and meets the condition. Aliases are looked up in the event as it came, never in one another.
 4. One value is a scalar, several are a list; the order of fields is the event's, aliases last.
+5. An object that rules test as a whole also has its compact JSON as a value.
 
 `with_sigma_names` comes before all of this.
 """
@@ -20,6 +21,8 @@ from functools import lru_cache
 from itertools import product
 from typing import Any, TypeAlias
 
+import msgspec
+
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import fold
@@ -28,6 +31,15 @@ from pubsub_cluster.sigma_rules.logsources import Alias, Where, default_logsourc
 from pubsub_cluster.sigma_rules.modifiers import partial_references
 
 NormalEvent: TypeAlias = dict[str, "str | float | list[str | float]"]
+
+PUBLISHED_OBJECTS = (
+    "requestParameters",
+    "responseElements",
+    "Status",
+    "TargetResources",
+    "TargetResources.modifiedProperties",
+)
+"""Objects that published rules test as a whole; for publishers, who do not know a cluster's rules."""
 
 _Values: TypeAlias = dict[str, list["str | float"]]
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
@@ -44,11 +56,19 @@ class Normaliser:
         None: those of the package's table (`logsources.default_logsources`).
     fields : collection of str, optional
         The fields that the rules read: aliases of other fields are not added. None adds them all.
+    objects : collection of str
+        The fields that get their JSON text as a value if they hold an object.
     """
 
-    def __init__(self, aliases: Iterable[Alias] | None = None, fields: Collection[str] | None = None) -> None:
+    def __init__(
+        self,
+        aliases: Iterable[Alias] | None = None,
+        fields: Collection[str] | None = None,
+        objects: Collection[str] = (),
+    ) -> None:
         found = default_logsources().aliases if aliases is None else aliases
         self.aliases = tuple(alias for alias in found if fields is None or alias.name in fields)
+        self.objects = frozenset({*objects, *(each.source for each in self.aliases if each.name in objects)})
         self._candidates = lru_cache(_FIELD_SETS_MAX)(self._aliases_for)
         self.references = partial_references(fields or ())
 
@@ -89,7 +109,7 @@ class Normaliser:
             if type(value) is str:
                 values.setdefault(name, []).append(value)
             elif value is not None:
-                _flatten(values, name, value)
+                _flatten(values, name, value, self.objects)
         values.update(self.aliases_of(values))
         for test in self.references:
             if test.holds(values.get(test.field, ()), values.get(test.other, ())):
@@ -141,14 +161,17 @@ def value_texts(value: Any) -> list[str | float]:
     )
 
 
-def _flatten(values: _Values, name: str, value: Any) -> None:
+def _flatten(values: _Values, name: str, value: Any, objects: Collection[str]) -> None:
     """Flatten a non-string field into `values`."""
     pending: list[tuple[tuple[str, ...], Any, int]] = [((name,), value, 0)]
+    whole: list[tuple[str, Any]] = []
     while pending:
         path, node, depth = pending.pop()
         if node is None:
             continue
         if isinstance(node, dict):
+            if objects and (full_name := _joined(path)) in objects:
+                whole.append((full_name, node))
             inner = [((*path, key), child, depth + 1) for key, child in node.items()]
         elif isinstance(node, list | tuple):
             inner = [(path, child, depth + 1) for child in node]
@@ -158,6 +181,12 @@ def _flatten(values: _Values, name: str, value: Any) -> None:
         if depth >= DEFAULT_LIMITS.nesting_depth_max:
             raise EventError("the event is nested too deeply", limit=DEFAULT_LIMITS.nesting_depth_max)
         pending.extend(reversed(inner))
+    for full_name, node in whole:
+        text = msgspec.json.encode(node)
+        # In overlapping pieces, because a string beyond the limit would hide the event from all rules.
+        size = DEFAULT_LIMITS.string_size_bytes_max
+        for start in range(0, max(len(text) - size // 2, 1), size // 2):
+            values.setdefault(full_name, []).append(text[start : start + size].decode(errors="ignore"))
 
 
 def _joined(path: tuple[Any, ...]) -> str:

@@ -58,10 +58,12 @@ def sigma_form(
     """Return the event normalisation for Sigma rules under `schema`."""
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
     from pubsub_cluster.sigma_rules.detection.detector import EventForm
-    from pubsub_cluster.sigma_rules.events import Normaliser
+    from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
 
     table = logsource_table(logsources_file)
-    return EventForm(Normaliser(table.aliases), renamed, schema=schema or EMPTY_SCHEMA)
+    return EventForm(
+        Normaliser(table.aliases, objects=PUBLISHED_OBJECTS), renamed, schema=schema or EMPTY_SCHEMA
+    )
 
 
 class Source(Protocol):

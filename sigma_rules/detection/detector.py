@@ -8,6 +8,7 @@ keeps line order. Attributes that no candidate rule reads are not validated.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from hashlib import blake2b
@@ -30,6 +31,7 @@ from pubsub_cluster.sigma_rules.detection.projection import (
     roots_of,
     text_of,
 )
+from pubsub_cluster.sigma_rules.detection.renaming import renamed_event
 from pubsub_cluster.sigma_rules.events import Normaliser, foreign_names, with_sigma_names
 
 if TYPE_CHECKING:
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
 REMEMBERED_MAX = 1 << 17
 """Cached projections per cache generation."""
 DIGEST_SIZE_BYTES = 16
+_OBJECT_START = re.compile(rb'"\s*+:[\s[]*+\{')
 _NESTED = frozenset({dict, list})
 
 Event = dict[str, Any]
@@ -133,7 +136,13 @@ class EventForm:
         }
         self._reader = EventReader(schema, limits)
         self._flattener = EventReader(limits=limits)
-        self._plain = Normaliser(aliases=())
+        self._parents = {root for pair in self.renamed.items() for name in pair for root in roots_of(name)}
+        objects = set(normaliser.objects if normaliser else ())
+        objects.update([old for old, new in self.renamed.items() if new in objects])
+        for old, new in self._prefixes.items():
+            objects.update([old + name.removeprefix(new) for name in objects if name.startswith(new)])
+        self._plain = Normaliser(aliases=(), objects=objects)
+        self._object_keys = {name.rpartition(".")[2].encode() for name in objects}
 
     @property
     def takes_tables(self) -> bool:
@@ -161,6 +170,14 @@ class EventForm:
             names += [old + name.removeprefix(new) for name in fields if name.startswith(new)]
         return names if self._normaliser is None else names + foreign_names(fields)
 
+    def may_have_object(self, line: bytes) -> bool:
+        """Return whether a line may hold an object whose text a rule reads; raw projections lack it."""
+        for found in _OBJECT_START.finditer(line) if self._object_keys else ():
+            key = line[line.rfind(b'"', 0, found.start()) + 1 : found.start()]
+            if key.rpartition(b".")[2] in self._object_keys:
+                return True
+        return False
+
     def unwrapped(self, event: Event) -> Event:
         """Return a new event if this one is an export that Sigma rules cannot read as it is."""
         return event if self._normaliser is None else with_sigma_names(event)
@@ -178,7 +195,12 @@ class EventForm:
         event = parse_line(line)
         if event is None or self.takes_tables:
             return event
-        return self.flattened(self.unwrapped(event)) if self.is_sigma else self._mapped(self._opened(event))
+        if self.is_sigma:
+            return self.flattened(self.unwrapped(event))
+        try:
+            return renamed_event(event, self._parents, self._mapped)
+        except RecursionError:
+            raise EventError("the event is nested too deeply") from None
 
     def flattened(self, event: Event) -> Event:
         """Return an event flat and renamed.
@@ -191,21 +213,6 @@ class EventForm:
         if any(map(_is_deep, event.values())):
             event = self._without_objects(event)
         return self._mapped(event)
-
-    def _opened(self, event: Event) -> Event:
-        """Return an event in which only the containers that hold a renamed attribute are flattened."""
-        roots = {root for old in self.renamed for root in roots_of(old)}
-        roots.update(root for new in self.renamed.values() for root in roots_of(new))
-        opened: Event = {}
-        members = list(event.items())
-        for name, value in members:
-            if name in roots and value and isinstance(value, dict):
-                members += [(f"{name}.{key}", inner) for key, inner in value.items()]
-            elif name in roots and value and _is_deep(value):
-                members += self._without_objects({name: value}).items()
-            else:
-                opened[name] = [opened[name], value] if name in opened else value
-        return opened
 
     def _mapped(self, event: Event) -> Event:
         for old, new in self.renamed.items():
@@ -319,18 +326,25 @@ class Detector:
         return self._projected_matches(block)
 
     def _whole_matches(self, block: Block) -> Iterator[LineMatch]:
-        numbers, events = self._decoded(block) if block.table is None else (block.numbers, block.table)
+        numbers, events = self._events_of(block)
         if not numbers:
             return
         answer = self._answer(events)
         self.tally.event_count += len(numbers) - len(answer.refused)
-        for i, error in answer.refused.items():
-            self._refuse(block, numbers[i], error)
+        for i, error in sorted(answer.refused.items()):
+            self._refuse(block, numbers[i], _line_error(events[i], error) if block.table is None else error)
         for number, rules in zip(numbers, answer.matches, strict=True):
             if rules:
                 yield LineMatch(number, tuple(sorted(rules)))
 
-    def _decoded(self, block: Block) -> tuple[Sequence[int], list[Event]]:
+    def _events_of(self, block: Block) -> tuple[Sequence[int], Any]:
+        """Return a block's line numbers and events, which are decoded only if they must be renamed."""
+        if block.table is not None:
+            return block.numbers, block.table
+        if self.takes_tables:
+            lines = dict(block.numbered())
+            self.tally.blank_count += len(block.lines) - len(lines)
+            return list(lines), list(lines.values())
         events = {}
         for number, line in zip(block.numbers, block.lines, strict=True):
             try:
@@ -349,6 +363,9 @@ class Detector:
         use_kernels = self.tally.event_count + len(lines) > self._decoded_max
         if use_kernels:
             sources, bounds, text = self._projector.project(lines)
+            for i, source in enumerate(sources if self._form.is_sigma else ()):
+                if source is not None and not source.is_windows and self._form.may_have_object(lines[i]):
+                    sources[i] = None
         else:
             sources, bounds, text = [None] * len(lines), [0] * (len(lines) + 1), b""
         keys: list[bytes | PubSubError | None] = [None] * len(lines)
@@ -499,6 +516,16 @@ class Detector:
     def _refuse(self, block: Block, line: int, error: PubSubError) -> None:
         self.tally.bad_count += 1
         self._on_bad(BadLine(block.file, line, error, block.path))
+
+
+def _line_error(event: Event | bytes, error: PubSubError) -> PubSubError:
+    """Return the reader's own error for a malformed line, which has the better remedy; else `error`."""
+    try:
+        if isinstance(event, bytes):
+            parse_line(event)
+    except EventError as malformed:
+        return malformed
+    return error
 
 
 def _is_deep(value: Any) -> bool:

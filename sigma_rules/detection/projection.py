@@ -80,11 +80,14 @@ class SourceClass(NamedTuple):
         Attributes that matches depend on, those of the gates first.
     anywhere : AnyAttributeFilter
         Of the predicates on any attribute.
+    is_windows : bool
+        The events have a channel. Their fields are flat, so their lines are not searched for objects.
     """
 
     candidates: tuple[int, ...]
     fields: tuple[str, ...]
     anywhere: AnyAttributeFilter
+    is_windows: bool = False
 
 
 class Projection:
@@ -167,7 +170,7 @@ class Projection:
                     read |= {atom.attribute} if atom.other is None else {atom.attribute, atom.other}
         read.update(*(self._sources.get(name, ()) for name in tuple(read)))
         fields = (*self.gate_attributes, *sorted(read.difference(self.gate_attributes)))
-        return SourceClass(tuple(candidates), fields, self._anywhere(tuple(anywhere)))
+        return SourceClass(tuple(candidates), fields, self._anywhere(tuple(anywhere)), "Channel" in values)
 
     def _anywhere(self, atoms: tuple[Atom, ...]) -> AnyAttributeFilter:
         found = self._tests.get(atoms)

@@ -131,9 +131,10 @@ class RuleBook:
             for name in (atom.attribute, atom.other)
             if name
         }
+        objects = frozenset(read)
         table = logsources or default_logsources()
         read.update(*table.where.values(), *(each for some in table.alternatives.values() for each in some))
-        return EventForm(Normaliser(table.aliases, read), renamed)
+        return EventForm(Normaliser(table.aliases, read, objects), renamed)
 
     def without(self, position: int, error: PubSubError) -> None:
         """Move a rule to the refused ones: the engine does not take it."""

@@ -163,3 +163,39 @@ def test_the_example_in_the_guide(capsys: pytest.CaptureFixture[str]) -> None:
     Path("orders.csv").write_text("zip;price\n10115;120,5\n")
     exec(guide.split("```python")[1].split("```")[0], {})
     assert capsys.readouterr().out == "['17']\n1\n"
+
+
+def test_match_warns_about_seconds_on_a_timestamp_without_a_unit() -> None:
+    Path("schema").write_text('{"attributes": [{"name": "t", "domain": "timestamp"}]}')
+    assert (
+        "Warning: `t` is 1767225600"
+        in run("match --rules rules --schema schema -", '{"t": 1767225600}').stderr
+    )
+
+
+@pytest.mark.parametrize(
+    ("mapping", "rule"),
+    [
+        ("o.items.w=o.items.width", "ANY o.items (width = 1 AND h = 2)"),
+        ("o.items.id=ids", "ids = 8 AND ANY o.items (w = 1 AND h = 2)"),
+        ("o.*=*", "ANY items (w = 1 AND h = 2) AND gone IS JSON NULL"),
+        ("o.items.id=o.items.h", "ANY o.items (w = 1 AND h = 2 AND id = 7)"),
+    ],
+)
+def test_a_mapping_keeps_array_elements_apart(mapping: str, rule: str) -> None:
+    Path("rules").write_text(rule)
+    events = [
+        {"o": {"gone": None, "items": [{"id": 7, "w": 1, "h": h}, {"id": 8, "w": 3, "h": 6 - h}]}}
+        for h in (4, 2)
+    ]
+    assert printed(f"match --rules rules --map {mapping} -", "line", "\n".join(map(json.dumps, events))) == [
+        2
+    ]
+
+
+def test_structure_rules_decode_only_bad_lines_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("pubsub_cluster.sigma_rules.detection.detector.EventForm.flat")
+    Path("rules").write_text("ANY a (k = 1)")
+    result = run("match --rules rules --json -", '{"a": []}\n\n[1]\n{"a"\n{"a": [{"k": 1}]}\n')
+    assert (result.exit_code, json.loads(result.stdout)["line"]) == (1, 5)
+    assert "1 blank line, 2 bad" in result.stderr and "one JSON object per line" in result.stderr

@@ -251,3 +251,19 @@ def test_csv_is_flushed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(pipe))
     DetectionPrinter(True, False).print([BookRule("id", "title", "low", (), "")], "f", 1, "p", {})
     assert pipe.getvalue().endswith(b"\nid,title,low,,f,1,p,,\n")
+
+
+@pytest.mark.usefixtures("both_decoders")
+@pytest.mark.parametrize(
+    ("selection", "lines"),
+    [
+        ({"requestParameters|contains": '"Status":"Suspended"'}, [1]),
+        ({"requestParameters.rules|contains|all": ["Status", "Enabled"]}, [2]),
+        ({"requestParameters": None}, [3]),
+    ],
+)
+def test_a_rule_can_test_a_whole_object(tmp_path: Path, selection: Any, lines: list[int]) -> None:
+    event = json.loads(Path("other/cloudtrail-lines.ndjson").read_text().splitlines()[0])
+    given = [{"rules": [{"Status": "Suspended"}]}, {"rules": [{"Status": "Enabled"}]}, None]
+    log = "\n".join(json.dumps(event | {"requestParameters": each}) for each in given)
+    assert found(f"{rule(tmp_path, selection, product='aws', service='cloudtrail')} -", stdin=log) == lines
