@@ -11,6 +11,7 @@ from typing import Any
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.errors import CallerError, EventError, ExpressionError
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import UnsupportedFormatError
@@ -50,6 +51,7 @@ class SubscriptionReader(Reader):
         if dialect is not None:
             check_dialect(dialect)
         self._dialect = dialect
+        self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         options = replace(options or ReadOptions(), text_columns=("*",))
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
 
@@ -58,6 +60,7 @@ class SubscriptionReader(Reader):
     ) -> Iterator[tuple[Block, int, dict[str, Any]]]:
         """Yield each subscription after its block and number; see `read_item` for the arguments."""
         for block in self.blocks():
+            self.last_numbers[block.path] = block.numbers[-1]
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             for number, line in zip(block.numbers, block.lines, strict=True):
                 try:
@@ -91,6 +94,8 @@ class SubscriptionReader(Reader):
             )
         if not head.startswith(b"--"):  # a comment, not YAML
             refuse_markup(head)
+        if _is_expression(head.partition(b"\n")[0].decode(errors="replace")):
+            return _LINES
         try:
             dialect = dialect_of(source)
         except EventError:
@@ -105,6 +110,15 @@ class SubscriptionReader(Reader):
                 remedy="Rename the column that holds the expressions.",
             )
         return _LINES
+
+
+def _is_expression(line: str) -> bool:
+    """Return whether a line is an expression; mere words may be a table's title or header."""
+    try:
+        parse_text(line)
+    except CallerError:
+        return False
+    return not re.fullmatch(r"[\w .:-]*", line.strip())
 
 
 def _row_item(line: bytes, dialect: str | None) -> bytes:

@@ -240,16 +240,26 @@ def load(
                 owner,
                 replace,
             )
-    _print_totals(tally, time.monotonic() - begin, dry_run, as_json)
+    _print_totals(tally, reader, time.monotonic() - begin, dry_run, as_json)
     _report(tally, reader, "; the others are loaded" if tally.loaded_count and not dry_run else "")
     if tally.refused_count:
         raise SystemExit(EXIT_ERROR)
 
 
-def _print_totals(tally: LoadTotals, seconds: float, dry_run: bool, as_json: bool) -> None:
+def _print_totals(
+    tally: LoadTotals, reader: SubscriptionReader, seconds: float, dry_run: bool, as_json: bool
+) -> None:
     rate = tally.loaded_count / seconds if seconds > 0 else 0.0
     if as_json:
-        errors = [{"line": bad.line, "path": bad.path, "error": bad.error.to_dict()} for bad in tally.errors]
+        # A damaged file is reported at the first line that was not read.
+        errors = [
+            {
+                "line": bad.line or reader.last_numbers.get(bad.path, 0) + 1,
+                "path": bad.path,
+                "error": bad.error.to_dict(),
+            }
+            for bad in tally.errors
+        ]
         emit_json(
             {
                 "valid" if dry_run else "loaded": tally.loaded_count,

@@ -199,3 +199,15 @@ def test_structure_rules_decode_only_bad_lines_in_python(monkeypatch: pytest.Mon
     result = run("match --rules rules --json -", '{"a": []}\n\n[1]\n{"a"\n{"a": [{"k": 1}]}\n')
     assert (result.exit_code, json.loads(result.stdout)["line"]) == (1, 5)
     assert "1 blank line, 2 bad" in result.stderr and "one JSON object per line" in result.stderr
+
+
+@pytest.mark.parametrize("text", ['q IN ("a","expr","b")', 'q MATCHES "a|expr|b"', "q\tEXISTS"])
+def test_an_expression_is_never_a_header(text: str) -> None:
+    lines = [text, text.replace("expr", "c")]
+    Path("rules").write_text("\n".join(lines))
+    assert [item["expr"] for item in read_subscriptions("rules")] == lines
+
+
+def test_load_reports_a_damaged_file_at_the_first_unread_line() -> None:
+    Path("rules").write_bytes(gzip.compress(b"k = 1\n" * 3)[:-6])
+    assert [each["line"] for each in json.loads(run("load --dry-run --json rules").stdout)["errors"]] == [4]

@@ -267,7 +267,8 @@ def test_known_forms_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_rows_with_time_columns_are_joined_only_with_their_like() -> None:
-    plain = publication(0, [{"ts": 1}])
-    timed = [replace(plain, form=BatchShape(plain.form.batch | {"times": {"ts": "utc"}})) for _ in range(2)]
+    plain, *timed = (publication(number, [{"ts": 1}]) for number in range(3))
+    for each in timed:
+        each.form = BatchShape(plain.form.batch | {"times": {"ts": "utc"}})
     assert timed[0].goes_with(timed[1]) and not plain.goes_with(timed[0])
     assert msgspec.json.decode(joined(timed)[0])["times"] == {"ts": "utc"}
