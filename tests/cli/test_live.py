@@ -142,7 +142,9 @@ def test_a_whole_session(data_dir: Path) -> None:
         assert result_of("status", *data)["subscriptions"] == 2
         assert "subscriptions" in run("status", *data).stdout
         metrics = run("status", "--prometheus", *data).stdout
-        assert metrics.count("\n# TYPE ") == len(METRICS) + len(WORKER_METRICS) + 2, "the status has them all"
+        exported = set(re.findall(r"# TYPE pubsub_cluster_(\w+)", metrics))
+        assert exported >= {metric.name for metric in (*METRICS, *WORKER_METRICS)}
+        assert exported >= {"shared_memory_bytes", "queue_depth", "publish_duration_seconds"}
         assert re.search(r'_memory_bytes\{process="coordinator"\} [\d.]+e\+0[6-9]\n', metrics)
         built = result_of("tune", "now", *data)
         assert built["asked"] is True
