@@ -240,6 +240,7 @@ class Coordinator:
             quotas=self._accounts.publish_quotas,
             activity=self.activity,
             release_chunk=self.building.sample_or_release,
+            report_latency=lambda latency_s, now_s: self.changes.backpressure.answered(latency_s, now_s),
         )
         self.change_handler = ChangeHandler(
             resources=self.resources,
@@ -512,6 +513,7 @@ class Coordinator:
             "epochs": {"moves": epochs.moves, "busy": epochs.busy, **epochs.last},
             "batches_open": len(self.batches.open),
             "queues": {**self.publishing.queue_depths(), "changes": self.changes.item_count},
+            "change_share": round(self.changes.backpressure.share(time.monotonic()), 3),
             "latency": {
                 "publish": self.publishing.latency.to_json(),
                 "change": self.change_handler.latency.to_json(),
@@ -576,6 +578,7 @@ class Coordinator:
                 return self.scheduler.task_ready(worker_idx, task_id, now_s)
             case worker_wire.Observed():
                 self.layouts.observed(self.scheduler.workers[worker_idx].shard_idx, message)
+                self.tuner.observed(self.layouts.cost_ratio(self.tuner.summary), now_s)
                 return []
             case worker_wire.Heartbeat():
                 return []

@@ -52,8 +52,8 @@ class Throttle:
         """Mark the start of a slice."""
         self._begin_s = time.thread_time()
 
-    def end(self) -> None:
-        """Mark the end of a slice and start the pause."""
+    def end(self) -> float:
+        """Mark the end of a slice and start the pause; return the slice's CPU seconds."""
         took_s = time.thread_time() - self._begin_s
         now_s = time.monotonic()
         self._recent_s = took_s + self._recent_s * math.exp((self._ended_s - now_s) / RECENT_S)
@@ -62,3 +62,4 @@ class Throttle:
         share = min(share, self._share)
         self._rests_until_s = now_s + min(took_s * (1 - share) / share, REST_S_MAX)
         self._ended_s = now_s
+        return took_s

@@ -62,6 +62,7 @@ class PublishHandler:
     activity: ActivityRecorder
     carry_out: CarryOut
     release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
+    report_latency: Callable[[float, float], None]  # of a matched batch, with the current time
 
     def __post_init__(self) -> None:
         self.latency = LatencyHistogram()
@@ -185,6 +186,8 @@ class PublishHandler:
             count.set("notifications_sent", delivery.sent)
             count.set("notifications_dropped", delivery.dropped)
         self._answer(answered)
+        now_s = time.monotonic()
+        self.report_latency(now_s - batch.group[0].received_s, now_s)
         if self.retained.active:
             good = [publication for publication, reply in answered if reply.error is None]
             self.retained.done(batch_no, (batch.version, batch.now_us), good)

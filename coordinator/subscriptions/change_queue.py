@@ -20,6 +20,7 @@ from typing import Any
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
+from pubsub_cluster.coordinator.subscriptions.backpressure import Backpressure
 from pubsub_cluster.coordinator.subscriptions.compiler import Compilation, Compiler
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.subscriptions.staging import Pace
@@ -43,8 +44,10 @@ from pubsub_cluster.shm.files.change_groups import Change
 
 SLICE_S = 0.0025  # target staging time per slice; applying it takes about as long
 SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
+HELD_SLICE_ITEMS_LEAST = 32  # under backpressure, a short slice matters more than its fixed cost
 PASS_S_MAX = 0.01  # cuts short a slice of unusually slow items
 FIRST_SHARE, SHARE = 0.25, 0.5  # of the coordinator's time, beside other work
+HELD_S_MAX = 4.0  # backpressure yields to older requests, well before the clients' default timeout
 GROUPS_OUTSTANDING_MAX = 64
 CHANGES_OUTSTANDING_MAX = 16_384
 APPLIED_MAX = 1_024  # changes applied at once: a few milliseconds
@@ -71,6 +74,7 @@ class ChangeRequest:
     made: list[tuple[int, Change]] = field(default_factory=list)  # new subscriptions, by their results
     compilation: Compilation | None = None  # of the next item
     slice_items_max: int = SLICE_ITEMS_MOST
+    received_s: float = 0.0
 
     @property
     def is_compiling(self) -> bool:
@@ -133,6 +137,7 @@ class ChangeQueue:
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
+        self.backpressure = Backpressure()
 
     def compile_with(self, compiler: Compiler) -> None:
         """Hand expensive expressions to `compiler`; only their own connection waits for them."""
@@ -196,7 +201,7 @@ class ChangeQueue:
                 retry_after_s=RETRY_AFTER_S,
             )
         self._queues.setdefault(identity, deque()).append(
-            ChangeRequest(key, op, items, retained_max=retained_max, stage=stage)
+            ChangeRequest(key, op, items, retained_max=retained_max, stage=stage, received_s=time.monotonic())
         )
         self._request_count += 1
         self._item_count += len(items)
@@ -220,19 +225,25 @@ class ChangeQueue:
         return not all(queue[0].is_compiling for queue in self._queues.values())
 
     def is_due(self, now_s: float, others_wait: bool) -> bool:
-        """Return whether the throttle allows another slice."""
-        return not self._throttle.rest_s(now_s, others_wait)
+        """Return whether another slice may run."""
+        return not self._rest_s(now_s, others_wait)
+
+    def _rest_s(self, now_s: float, others_wait: bool) -> float:
+        held_s = self.backpressure.rest_s(now_s)
+        if held_s and any(now_s - queue[0].received_s > HELD_S_MAX for queue in self._queues.values()):
+            held_s = 0.0
+        return max(self._throttle.rest_s(now_s, others_wait), held_s)
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until there is work to stage or apply."""
-        return self._throttle.rest_s(now_s, False) if self.busy or self.reported else math.inf
+        return self._rest_s(now_s, False) if self.busy or self.reported else math.inf
 
     def work(self) -> None:
         """Stage one slice of the next connection's oldest request and hand it to the store."""
         if self.busy:
             self._throttle.begin()
             self._work()
-            self._throttle.end()
+            self.backpressure.worked(self._throttle.end(), time.monotonic())
 
     def _work(self) -> None:
         identity, queue = next(entry for entry in self._queues.items() if not entry[1][0].is_compiling)
@@ -245,8 +256,9 @@ class ChangeQueue:
             self._current = None
             # Work on items beyond a cut is wasted, so the next slice does not look much further.
             request.slice_items_max = 2 * (request.position - first + 1)
-            if request.position - first == self._slice_items[request.op]:
-                self._fit_slices(request.op, time.thread_time() - begin_s)
+            took_s = time.thread_time() - begin_s
+            if request.position - first == self._slice_items[request.op] or took_s > SLICE_S:
+                self._fit_slices(request.op, took_s)
         if request.position == len(request.items):
             queue.popleft()
             self._request_count -= 1
@@ -275,7 +287,9 @@ class ChangeQueue:
     def _fit_slices(self, op: Op, took_s: float) -> None:
         """Adapt the slice size to the last slice's duration, by at most 50%."""
         fitting = self._slice_items[op] * min(max(SLICE_S / max(took_s, SLICE_S / 2), 0.5), 1.5)
-        self._slice_items[op] = min(max(int(fitting), SLICE_ITEMS_LEAST), SLICE_ITEMS_MOST)
+        is_held = self.backpressure.share(time.monotonic()) < SHARE
+        least = HELD_SLICE_ITEMS_LEAST if is_held else SLICE_ITEMS_LEAST
+        self._slice_items[op] = min(max(int(fitting), least), SLICE_ITEMS_MOST)
 
     def _stage_slice(self, request: ChangeRequest) -> None:
         first_result = len(request.results)
@@ -332,7 +346,7 @@ class ChangeQueue:
         """Apply up to `most` committed changes, or one group; return whether the catalogue changed."""
         self._throttle.begin()
         is_changed = self._committed(most)
-        self._throttle.end()
+        self.backpressure.worked(self._throttle.end(), time.monotonic())
         return is_changed
 
     def _committed(self, most: float) -> bool:

@@ -16,6 +16,11 @@ from pubsub_cluster.workers.messages import AttributeLookup, Observed
 
 KINDS = 3
 """Probes, places (clusters found), candidates."""
+NEGLIGIBLE_NS = 100.0  # less than reading an event
+
+
+def _prices(constants: dict[str, float]) -> F8:
+    return np.array([constants["probe_ns"], constants["cluster_ns"], constants["entry_ns"]])
 
 
 @dataclass(slots=True)
@@ -24,6 +29,7 @@ class _Shard:
 
     event_count: int
     work: F8  # [T + 1, KINDS]; the last line is that of the slots
+    latest: F8  # [KINDS], per event of the last report
 
 
 @dataclass(slots=True)
@@ -55,11 +61,21 @@ class LayoutReports:
         work = np.array(message.work, np.float64).reshape(-1, KINDS)
         shards = self._observed.setdefault(message.generation, {})
         sums = shards.get(shard_idx)
+        latest = work.sum(axis=0) / max(message.event_count, 1)
         if sums is None or sums.work.shape != work.shape:
-            shards[shard_idx] = _Shard(message.event_count, work)
+            shards[shard_idx] = _Shard(message.event_count, work, latest)
         else:
             sums.event_count += message.event_count
             sums.work += work
+            sums.latest = latest
+
+    def cost_ratio(self, summary: dict[str, Any]) -> float | None:
+        """Return the latest observed cost of a layout divided by its expected cost, if both are known."""
+        shards = self._observed.get(summary.get("generation", -1))
+        if not shards or not summary.get("constants"):
+            return None
+        cost_ns = sum(float(shard.latest @ _prices(summary["constants"])) for shard in shards.values())
+        return cost_ns / max(float(summary["expected_cost_per_event"]), NEGLIGIBLE_NS)
 
     def forget_observed(self) -> None:
         """Discard the observations after the shard count changes."""
@@ -89,8 +105,7 @@ class LayoutReports:
         if not shards or not constants:
             return summary
         per_event = np.sum([found.work / max(found.event_count, 1) for found in shards.values()], axis=0)
-        price = np.array([constants["probe_ns"], constants["cluster_ns"], constants["entry_ns"]])
-        cost = per_event @ price
+        cost = per_event @ _prices(constants)
         tables = [
             {
                 **found,

@@ -2,7 +2,8 @@
 
 A build is due when the delta takes a tenth of kernel time and has cost as much as the last build, when the
 delta is large, when a sizeable series of changes ends, when a tenth of the layout's rows are dead, or when
-the event sample has grown or changed enough to make the access predicates stale.
+the event sample has grown or changed enough to make the access predicates stale. Events that have
+become expensive (`EventDrift`) get their build sooner and at normal priority.
 
 Waiting until the delta has cost one build is the ski-rental rule: it costs at most twice the optimum. Under
 high churn the delta regrows during the build, so the policy waits several times longer. It still builds
@@ -14,6 +15,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+
+from pubsub_cluster.coordinator.tuning.event_drift import EventDrift
 
 DELTA_COST_SHARE_MAX = 0.10
 DELTA_ROWS_MIN = 256  # below this a rebuild costs more than it saves
@@ -30,6 +33,7 @@ QUIET_SHARE = 0.01
 SAMPLE_GROWTH = 4.0
 DEAD_SHARE_MAX = 0.10
 BUILD_TIME_FACTOR = 20.0  # building for statistics alone takes at most a twentieth of the tuner's time
+DRIFT_BUILD_TIME_FACTOR = 4.0  # the same when events have become expensive
 CAN_WAIT = frozenset(("asked for", "delta at rest", "better statistics", "new statistics"))
 """Non-urgent reasons; these builds may run more slowly to protect batch latency."""
 SMOOTHING = 0.2
@@ -47,7 +51,7 @@ class RebuildPolicy:
     Attributes
     ----------
     retune_interval_s : float
-        Minimum time between builds triggered only by statistics.
+        Minimum time between builds triggered only by statistics; those for costly events count separately.
     delta_cost_us : int
         Worker time spent on the delta since the last swap.
     samples_count : bool
@@ -80,6 +84,7 @@ class RebuildPolicy:
     samples_count: bool = True
     moments: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=MOMENTS_MAX))
     look_at_s: float = 0.0
+    drift: EventDrift = field(default_factory=EventDrift)
 
     def measured(self, base_us: int, delta_us: int) -> None:
         """Update the moving averages with one task's layout and delta times."""
@@ -100,6 +105,7 @@ class RebuildPolicy:
     def started(self) -> None:
         """A build has begun."""
         self.asked = False
+        self.drift.build_started()
         self.built_sample_count = self.sample_count
         self.sampled_since_build = 0
         self.removed_since_build = 0
@@ -147,10 +153,16 @@ class RebuildPolicy:
                 return "delta at rest"
         if self.removed_since_build >= max(DELTA_ROWS_MIN, DEAD_SHARE_MAX * self.base_rows):
             return "dead rows"
+        return self._statistics_reason(now_s) if self.samples_count and self.base_rows else None
+
+    def _statistics_reason(self, now_s: float) -> str | None:
+        pause_s = max(self.retune_interval_s, DRIFT_BUILD_TIME_FACTOR * self.build_cpu_s)
+        if self.drift.needs_build and now_s - self.drift.calibrated_at_s >= pause_s:
+            return "costly events"
         better = self.sample_count >= max(1.0, SAMPLE_GROWTH * self.built_sample_count)
         fresh = self.sampled_since_build >= max(1, self.sample_count)  # the whole sample is new
         pause_s = max(self.retune_interval_s, BUILD_TIME_FACTOR * self.build_s)
-        if self.samples_count and self.base_rows and (better or fresh) and now_s - self.built_at_s >= pause_s:
+        if (better or fresh) and now_s - self.built_at_s >= pause_s:
             return "better statistics" if better else "new statistics"
         return None
 

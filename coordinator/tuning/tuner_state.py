@@ -79,8 +79,15 @@ class TunerState:
     def wants_sample(self, event_count: int, now_s: float) -> bool:
         """Return whether to lend the tuner the batch just matched."""
         hurries = event_count >= HURRIED_EVENTS_MIN and self.policy.sample_count < FIRST_SAMPLES
-        interval_s = FIRST_SAMPLES_INTERVAL_S if hurries else SAMPLE_INTERVAL_S
+        interval_s = (
+            FIRST_SAMPLES_INTERVAL_S if hurries or self.policy.drift.needs_samples else SAMPLE_INTERVAL_S
+        )
         return self.ready and self.lent_chunk is None and now_s - self.sampled_at_s >= interval_s
+
+    def observed(self, cost_ratio: float | None, now_s: float) -> None:
+        """Record the newest layout's `LayoutReports.cost_ratio`."""
+        if cost_ratio is not None and self.building is None and self.policy.samples_count:
+            self.policy.drift.observed(cost_ratio, self.policy.sample_count, now_s)
 
     def lend(self, chunk_idx: int, now_s: float, check: wire.Check | None = None) -> wire.Sample:
         """Lend a chunk until `taken_back`; an answer of its batch may be checked too."""
@@ -91,6 +98,7 @@ class TunerState:
         """The tuner is done with the chunk; return it for release."""
         self.policy.sample_count = message.held_count
         self.policy.sampled_since_build += message.event_count
+        self.policy.drift.sampled(message.event_count)
         chunk_idx, self.lent_chunk = self.lent_chunk, None
         return chunk_idx
 

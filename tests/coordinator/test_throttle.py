@@ -162,3 +162,24 @@ def test_an_epoch_is_tidied_up_in_a_tenth_of_the_time(monkeypatch: pytest.Monkey
         desk.work()
     desk.work()
     assert given_back == [clock.now_s], "what was freed goes back to the system, once"
+
+
+def test_late_events_hold_changes_back_until_a_request_is_old(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Clock(monkeypatch)
+    store: Any = SlowStore(clock)
+    registry = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
+    queue = ChangeQueue(registry, store, lambda key, fields: None)
+    for number in range(3):
+        queue.submit(b"bulk", (str(number),), Op.SUBSCRIBE, [{"expr": "x = 1"}])
+
+    def pause_after_late_events(seconds: float) -> float:
+        for _ in range(round(seconds / 0.2)):
+            clock.now_s += 0.2
+            queue.backpressure.worked(0.01, clock.now_s)
+            queue.backpressure.answered(0.5, clock.now_s)
+        queue.work()
+        return queue.wait_s(clock.now_s)
+
+    assert pause_after_late_events(1.0) > REST_S_MAX
+    assert not queue.is_due(clock.now_s + REST_S_MAX, False)
+    assert pause_after_late_events(change_queue.HELD_S_MAX) < REST_S_MAX
