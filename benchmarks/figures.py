@@ -131,7 +131,17 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "expected cost, tables of a sample / of all": "expected matching cost, sample / all",
         },
     ),
-    "trees": lambda: provenance(read("trees"), "trees", _modules("trees --keep")),
+    "trees": Table(
+        "trees",
+        _modules(
+            "trees --sizes 10000 100000 --only STOCK '1 x 0.001' '2 x 0.01' '4 x 0.01' '6 x 0.1' --keep"
+        ),
+        {
+            "layout, time": "layout, µs/event",
+            **{f"{tree}, time / layout's": f"{tree} / layout" for tree in ("S-tree", "Hilbert R-tree")},
+        },
+        run_per_row=True,
+    ),
     "text-search": Table(
         "text_search",
         _modules("text_search"),

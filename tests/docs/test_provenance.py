@@ -1,0 +1,44 @@
+"""Recorded figures come from clean commits in the repository's history."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
+
+NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
+TO_RECORD_AGAIN = {"5cb1db52df", "10ce98a4b8", "d4a7df13bd", "683b56f5c9"}
+
+
+def commits(name: str) -> set[str]:
+    return {line["commit"] for line in read(name)}
+
+
+def git(*arguments: str) -> str:
+    return subprocess.check_output(["git", "-C", str(ROOT), *arguments], text=True, timeout=60).strip()
+
+
+@pytest.fixture(scope="module")
+def history() -> list[str]:
+    if not shutil.which("git") or not (ROOT / ".git").exists():
+        pytest.skip("not a git checkout")
+    if git("rev-parse", "--is-shallow-repository") == "true":
+        pytest.skip("a shallow clone lacks the history")
+    return git("rev-list", "HEAD").split()
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_figures_name_a_clean_commit(name: str) -> None:
+    assert [commit for commit in commits(name) if not re.fullmatch("[0-9a-f]{10,40}", commit)] == []
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_commits_are_in_the_history(name: str, history: list[str]) -> None:
+    missing = {commit for commit in commits(name) if not any(one.startswith(commit) for one in history)}
+    if missing and missing <= TO_RECORD_AGAIN:
+        pytest.xfail(f"{name}.csv must be recorded again")
+    assert not missing
