@@ -35,6 +35,8 @@ class Changer(NamedTuple):
         Insertions a second; 0: single subscriptions are made and removed instead.
     name : str
         What the ids of its subscriptions begin with.
+    is_paced : bool
+        If false, it never waits, and `rate` only sets the size of its requests.
     """
 
     data_dir: str
@@ -42,6 +44,7 @@ class Changer(NamedTuple):
     seed: int
     rate: int
     name: str = "c"
+    is_paced: bool = True
 
 
 def pool(workload: str, seed: int) -> Rules:
@@ -75,7 +78,8 @@ def _many(client: Client, made: list[Any], pipe: Any, task: Changer) -> dict[str
             raise_first(client.unsubscribe_many(gone))
             removed += len(gone)
         turns += 1
-        time.sleep(max(0.0, begin + turns / STEPS_PER_SECOND - time.monotonic()))
+        if task.is_paced:
+            time.sleep(max(0.0, begin + turns / STEPS_PER_SECOND - time.monotonic()))
     pipe.recv()
     seconds = time.monotonic() - begin
     while live:

@@ -16,13 +16,11 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import itertools
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -47,10 +45,10 @@ from pubsub_cluster.benchmarks.cluster_level import (
     RETUNE_INTERVAL_S,
     await_generation,
     expressions,
-    punctual,
     rest,
     settle,
 )
+from pubsub_cluster.benchmarks.open_loop import publish_on_schedule
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
@@ -131,35 +129,13 @@ class Publisher:
         return count * BATCH / took, (self._worker_s() - worker_s) / (count * BATCH) * 1e6
 
     def on_schedule(self, rate: float, goes_on: Callable[[], bool]) -> I8:
-        """Publish batches at a rate; return microseconds from the intended moment to the answer of each.
+        """Publish `rate` batches a second; see `publish_on_schedule`."""
+        return publish_on_schedule(self._client, self._batches, rate, goes_on, self.check)
 
-        Parameters
-        ----------
-        rate : float
-            Batches per second.
-        goes_on : callable
-            Returns whether to send another batch.
-        """
-        waiting: deque[tuple[int, Any]] = deque()
-        took_us: list[float] = []
-
-        def settle_first() -> None:
-            number, pending = waiting.popleft()
-            matches = pending.result()
-            took_us.append((pending.answered_at_s - start - number / rate) * 1e6)
-            self.check(number % BATCHES, matches)
-
-        with punctual():
-            start = time.monotonic() + 0.01
-            for number in itertools.takewhile(lambda _: goes_on(), itertools.count()):
-                while (left := start + number / rate - time.monotonic()) > 0:
-                    self._client.receive(left)
-                    while waiting and waiting[0][1].done:
-                        settle_first()
-                waiting.append((number, self._client.publish_soon(self._batches[number % BATCHES])))
-            while waiting:
-                settle_first()
-        return np.array(took_us, np.int64)
+    def check_base_alone(self) -> None:
+        """Raise `WrongAnswer` if anything but the base catalogue matches."""
+        replies = map(self._client.publish, self._batches)
+        checksums.compare("after the changes", checksums.of_replies(replies), np.concatenate(self._base))
 
     def check(self, number: int, matches: Any) -> None:
         """Compare a batch's matches.
@@ -197,8 +173,11 @@ def load(cluster: Cluster, client: Client, rules: Rules) -> dict[str, float]:
         return {"durable_s": durable_s, "ready_s": time.perf_counter() - begin}
 
 
-def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: int = 1) -> dict[str, Any]:
-    """Measure a workload of conjunctions; return figures."""
+@contextlib.contextmanager
+def loaded_cluster(
+    workload: str, subscriptions: int, rate: int, seed: int
+) -> Iterator[tuple[Cluster, Client, Publisher, dict[str, Any]]]:
+    """Run a cluster with the base catalogue indexed; the last item has the times of `load`."""
     made = WORKLOADS[workload].make(subscriptions=subscriptions, seed=seed)
     rules, events = made.rules(), made.events(BATCHES * BATCH)
     slices = [events.slice(first, first + BATCH) for first in range(0, events.size, BATCH)]
@@ -219,6 +198,13 @@ def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: 
         base = [checksums.of_replies([client.publish(columns)]) for columns in batches]
         checksums.confirm(base[0], rules, slices[0], CHECKED)
         publisher = Publisher(client, cluster, batches, base, most, rules.size)
+        yield cluster, client, publisher, found
+        publisher.check_base_alone()
+
+
+def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: int = 1) -> dict[str, Any]:
+    """Measure a workload of conjunctions; return figures."""
+    with loaded_cluster(workload, subscriptions, rate, seed) as (cluster, client, publisher, found):
         tasks = [
             Changer(str(cluster.data_dir), workload, seed, rate // CLIENTS, f"c{number}.")
             for number in range(CLIENTS)
@@ -238,8 +224,6 @@ def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: 
                 found["alone"] |= _quantiles("disk, a page made durable", page.took_s())
         with pauses.happenings(str(cluster.data_dir), workload, seed) as pipe:
             found["pauses"] = pauses.measure_pauses(client, publisher, BATCH, pipe, note)
-        for number, columns in enumerate(batches):  # everything that came has gone
-            assert np.array_equal(checksums.of_replies([client.publish(columns)]), base[number])
     return found
 
 
