@@ -33,7 +33,13 @@ from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_input
 from pubsub_cluster.pipeline.spark.features import require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table
 from pubsub_cluster.pipeline.storage.layouts import open_layout
-from pubsub_cluster.pipeline.streaming.files import FILE_NAMES, UNKNOWN_FOLDER, WatchedFolder, sampled_input
+from pubsub_cluster.pipeline.streaming.files import (
+    FILE_NAMES,
+    JSON_COLUMN,
+    UNKNOWN_FOLDER,
+    WatchedFolder,
+    sampled_input,
+)
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
 from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import (
@@ -145,8 +151,9 @@ def arriving_files(
     folder : path, URI or glob pattern
         It may be empty. Files must appear atomically, for example by rename. A Delta table is followed by
         its log.
-    kind : {"parquet", "json", "ndjson", "orc", "csv"}
-        JSON is one object per line. A damaged file is reported once among the rejects.
+    kind : {"parquet", "ndjson", "orc", "csv", "json"}
+        The stream's rows name files, and a damaged file is reported once among the rejects. ``json`` reads
+        NDJSON too, but its rows are the events, id and ``_json``, for the caller to transform.
     event_id : str
         The event id column or field.
     files_max : int, optional
@@ -174,6 +181,10 @@ def arriving_files(
         limit: dict[str, Any] = {} if files_max is None else {"maxFilesPerTrigger": files_max}
         table = session.readStream.load(watched.path, existing.format, **limit)
         return with_inputs(table, [watched.path]), {"event_id": event_id}
+    if kind == "json":
+        ids = F.get_json_object(JSON_COLUMN, f"$['{event_id}']").alias(event_id)
+        documents = watched.documents(session, files_max).select(ids, JSON_COLUMN)
+        return with_inputs(documents, [watched.path]), {"event_id": event_id, "json": JSON_COLUMN}
     paths = watched.stream(session, files_max)
     return with_inputs(paths, [watched.path]), {"event_id": event_id, "files": watched}
 

@@ -124,7 +124,11 @@ def stream(
             )
         else:
             arriving, options = arriving_files(
-                session, events, kind=kind, event_id=event_id, files_max=files_max
+                session,
+                events,
+                kind="ndjson" if kind == "json" else kind,
+                event_id=event_id,
+                files_max=files_max,
             )
         options |= {"ids": ids, "owners": owners, "once": once, "drop": drop}
         options |= {"output_format": output_format, "kafka_options": kafka_options}

@@ -46,7 +46,7 @@ _SCHEMA = pa.schema(
 """A row is either a task's report, or the chunk of a file at a position."""
 
 Report = dict[str, Any]
-Batches = Iterable[pa.RecordBatch]
+Batches = Iterator[pa.RecordBatch]
 PartitionWork = Callable[[Path, Batches], Iterable[Report]]
 
 

@@ -50,7 +50,7 @@ def is_connect(spark: SparkSession) -> bool:
 
 def is_local(spark: SparkSession) -> bool:
     """Return whether all tasks are known to run on this machine, with its files."""
-    return not is_connect(spark) and spark.sparkContext.master.partition("[")[0] == "local"
+    return not is_connect(spark) and str(spark.sparkContext.master).partition("[")[0] == "local"
 
 
 def error_condition(error: Any) -> str | None:
@@ -66,5 +66,5 @@ def collect_arrow(frame: DataFrame) -> pa.Table:
 
     if has_version(4, 0):
         return frame.toArrow()
-    batches = frame._collect_as_arrow()
+    batches = frame._collect_as_arrow()  # type: ignore[operator]
     return pa.Table.from_batches(batches, None if batches else to_arrow_schema(frame.schema))

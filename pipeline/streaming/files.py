@@ -9,13 +9,19 @@ from __future__ import annotations
 import contextlib
 import itertools
 import posixpath
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
+import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import functions as F
 from pyspark.sql import types as T
+from pyspark.sql.streaming.readwriter import DataStreamReader
 
 from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.pipeline.io.batches import by_file
 from pubsub_cluster.pipeline.io.listing import (
     NO_FILES,
     TABLE_FORMATS,
@@ -24,11 +30,15 @@ from pubsub_cluster.pipeline.io.listing import (
     listing_of,
     skipping_bad_files,
 )
+from pubsub_cluster.pipeline.io.positions import FILE
+from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.storage.files import Location, load_json, store_json
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
+from pubsub_cluster.readers.partitions import partition_types, partition_value
 
+JSON_COLUMN = "_json"
 FILES_SAMPLED = 16
 """Files that are looked at for the type of the event ids."""
 _FILE = "path string, modificationTime timestamp, length long, content binary"
@@ -66,14 +76,31 @@ class WatchedFolder(NamedTuple):
 
     def stream(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the files' paths."""
-        reader = spark.readStream.format("binaryFile").schema(_FILE)
+        return self._reader(spark, files_max).load(self.path, "binaryFile", _FILE).select("path", "length")
+
+    def documents(self, spark: SparkSession, files_max: int | None) -> DataFrame:
+        """Return a stream of the JSON lines in `JSON_COLUMN`, with their partition columns as members."""
+        lines = self._reader(spark, files_max).text(self.path)
+        lines = lines.select(F.col("value").cast("binary"), F.col("_metadata.file_path").alias(FILE))
+        documents = lines.mapInArrow(self._with_partitions, "value binary")
+        return documents.select(F.col("value").cast("string").alias(JSON_COLUMN))
+
+    def _with_partitions(self, batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        for file, batch in by_file(batches):
+            (partition,) = listing_of([str(file)], self.format, self.path).files.values()
+            types = partition_types([partition], EMPTY_SCHEMA)
+            members = {name: partition_value(text, types[name]) for name, text in partition.values.items()}
+            lines = [line for line in batch.column("value").to_pylist() if line.strip()]
+            yield pa.record_batch({"value": pa.array(with_members(lines, members), pa.binary())})
+
+    def _reader(self, spark: SparkSession, files_max: int | None) -> DataStreamReader:
         # By default, Spark silently skips a file that was last modified a week before the newest one.
-        reader = reader.options(
+        reader = spark.readStream.options(
             pathGlobFilter=FILE_NAMES[self.format], recursiveFileLookup=True, maxFileAge="36500d"
         )
         if files_max is not None:
             reader = reader.option("maxFilesPerTrigger", files_max)
-        return reader.load(self.path).select("path", "length")
+        return reader
 
     def arrived(self, batch: DataFrame) -> Listing:
         """Return the files of a micro-batch."""

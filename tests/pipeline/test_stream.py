@@ -207,6 +207,18 @@ def test_the_command_says_what_each_micro_batch_came_to(spark: SparkSession, tmp
     assert failed.exit_code == 1 and isinstance(failed.exception, StoreError)
 
 
+def test_arriving_documents_can_be_transformed(spark: SparkSession, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.stream import arriving_files, match_stream
+
+    write_folder(tmp_path / "layout", NEW)
+    (tmp_path / "events/price=1").mkdir(parents=True)
+    (tmp_path / "events/price=1/a.json").write_text('{"event_id": "x"}\n\n{"event_id": "y"}\n')
+    events, options = arriving_files(spark, tmp_path / "events", kind="json")
+    paths = (tmp_path / name for name in ("layout", "output", "checkpoint"))
+    assert match_stream(events.where("event_id = 'y'"), *paths, once=True, **options).awaitTermination(WAIT_S)
+    assert table(spark, tmp_path) == [(0, "y", "low")]
+
+
 def test_an_empty_folder_fills_with_partitions_while_the_layout_changes(
     spark: SparkSession, tmp_path: Path
 ) -> None:

@@ -122,9 +122,6 @@ def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: 
 
     refused("different schema", schema=Schema((Attribute("a", "string"),)))
     refused("subscription limit", limits=Limits(subscriptions_max=3))
-    with monkeypatch.context() as patch:
-        patch.setattr(layout_folder, "_versions", lambda: [0, 0])
-        refused("another version")
     for file, match in ((made.changes[0].file, "damaged"), (made.parts[0].file, "damaged")):
         path = made.folder / file
         data = path.read_bytes()
@@ -135,6 +132,7 @@ def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: 
         patch.setattr(layout_import, "replace_changes", _killed)
         with pytest.raises(KeyboardInterrupt):
             open_store(config_of(tmp_path, layout), tmp_path)
+    monkeypatch.setattr(layout_folder, "part_versions", lambda: [0, 0])  # another format is upgraded
     store = open_store(config_of(tmp_path, layout, schema=SCHEMA), tmp_path)
     assert store.end.version == 7
     store.close()

@@ -90,9 +90,9 @@ def test_a_damaged_part_is_refused(tmp_path: Path) -> None:
         map_part(path)
 
 
-def test_a_part_of_another_version_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_part_of_another_version_needs_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = write_generation(tmp_path).paths[0]
-    monkeypatch.setattr(layout_folder, "_versions", lambda: [0, 0])
+    monkeypatch.setattr(layout_folder, "part_versions", lambda: [0, 0])
     with pytest.raises(StoreError, match="another version"):
         map_part(path)
 
