@@ -23,6 +23,7 @@ FOLDERS = (
     "workers",
     "tuner",
     "coordinator",
+    "gateway",
     "client",
     "sigma_rules",
     "readers",
