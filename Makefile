@@ -67,7 +67,7 @@ test-integration: $(VENV)/.installed-dev chromium
 .PHONY: kafka-faults bench-kafka
 BRIDGE_KILLS ?= 50
 kafka-faults: $(VENV)/.installed-dev
-	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m integration --timeout 1800 -s -k kills tests/external/test_kafka_bridge.py
+	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m integration -s -k kills tests/external/test_kafka_bridge.py
 
 bench-kafka: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m pubsub_cluster.benchmarks.kafka_bridge

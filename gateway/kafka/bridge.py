@@ -6,7 +6,6 @@ cluster matches one batch while the loop produces the previous one and consumes 
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import math
 import time
@@ -17,7 +16,7 @@ from typing import NamedTuple
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from pubsub_cluster.client import Client
-from pubsub_cluster.gateway.kafka.clients import check_topic, describe, new_client
+from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, describe, new_client
 from pubsub_cluster.gateway.kafka.matching import MatchRequest, Outcome
 from pubsub_cluster.gateway.kafka.outbox import POLL_S, Outbox
 from pubsub_cluster.gateway.kafka.records import Outgoing, dead_letter, document_of, results
@@ -78,8 +77,7 @@ class Bridge:
 
     def run(self) -> None:
         """Process records until `stop`. After an error, unfinished records remain uncommitted."""
-        # Closing the consumer commits the stored offsets and leaves the group.
-        with contextlib.closing(self._producer), contextlib.closing(self._consumer):
+        with closing_clients(self._consumer, self._producer):
             try:
                 self._subscribe()
                 while self._deadline_s == math.inf:
@@ -88,7 +86,6 @@ class Bridge:
                 self._drain()
             except BaseException as error:
                 self._failure = error
-                self._producer.purge()  # or closing it would wait for delivery
                 if not isinstance(error, KafkaException):
                     raise
                 raise PubSubError(

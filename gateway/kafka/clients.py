@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
@@ -13,6 +15,7 @@ from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.language.errors import CallerError, PubSubError
 
 CONNECT_S_MAX, CONNECT_STEP_S = 15.0, 0.2
+CLOSE_S_MAX = 10.0
 _Client = TypeVar("_Client")
 log = logging.getLogger(__name__)
 
@@ -39,6 +42,26 @@ def new_client(kind: Callable[[dict[str, Any]], _Client], role: str, settings: S
             seen=describe(error.args[0], settings),
             remedy="Use librdkafka's properties; some differ from those of Java clients.",
         ) from None
+
+
+@contextlib.contextmanager
+def closing_clients(consumer: Consumer, producer: Producer) -> Iterator[None]:
+    """On exit, commit the stored offsets, leave the group and drop undelivered records."""
+
+    def close() -> None:
+        consumer.close()
+        producer.purge()
+        producer.close()
+
+    try:
+        yield
+    finally:
+        # These calls have no timeout, and block while a broker does not respond.
+        thread = threading.Thread(target=close, daemon=True)
+        thread.start()
+        thread.join(CLOSE_S_MAX)
+        if thread.is_alive():
+            log.warning("Kafka does not respond; the next start may repeat the last records")
 
 
 def describe(error: object, settings: Settings) -> str:

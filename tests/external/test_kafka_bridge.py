@@ -97,6 +97,7 @@ def test_rebalances_lose_nothing(topics, cluster, group):
         check_nothing_lost(topics)
 
 
+@pytest.mark.timeout(300 + 60 * KILLS)
 def test_kills_lose_nothing(topics, cluster):
     # A static member takes over at once. Frequent commits and slow delivery expose a premature commit.
     properties = {"group.instance.id": "one", "auto.commit.interval.ms": 10, "linger.ms": 200, **FITTING}

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import subprocess
+import threading
 from unittest.mock import Mock
 
 import pytest
@@ -11,6 +12,7 @@ from confluent_kafka import KafkaError, Producer
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.gateway.kafka import clients
 from pubsub_cluster.gateway.kafka.matching import MatchRequest
 from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.language.errors import ForbiddenError, PubSubError
@@ -138,6 +140,15 @@ def test_offsets_wait_for_every_earlier_acknowledgement():
     third(KafkaError(KafkaError._MSG_TIMED_OUT), Mock())
     with pytest.raises(PubSubError, match="did not accept"):
         next(outbox.acknowledged(3))
+
+
+def test_closing_gives_up_on_an_unresponsive_broker(caplog, monkeypatch):
+    monkeypatch.setattr(clients, "CLOSE_S_MAX", 0)
+    answered = threading.Event()
+    with clients.closing_clients(Mock(close=lambda: answered.wait(WAIT_S_MAX)), Mock()):
+        pass
+    answered.set()
+    assert "does not respond" in caplog.text
 
 
 def test_the_command_with_an_account_over_tcp_until_sigterm(topics, cluster, endpoint, tmp_path):
