@@ -21,6 +21,7 @@ from pubsub_cluster.benchmarks.changers import Changer, Changers
 from pubsub_cluster.benchmarks.churn import BATCH, CLIENTS, RATE, loaded_cluster, note
 from pubsub_cluster.benchmarks.cluster_level import rest
 from pubsub_cluster.benchmarks.open_loop import for_seconds
+from pubsub_cluster.benchmarks.timeline_report import Report, add_options
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
 
 WORKLOAD, SEED = "W0", 1
@@ -29,9 +30,9 @@ LOAD_SHARE = 1 / 3
 TARGETS = {"batch p99, with changes / quiet": "<= 5", "changes in the slowest second": "> 0"}
 
 
-def measure(subscriptions: int, rounds: int, seconds: float) -> timeline.Report:
+def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
     """Run the rounds, each half for `seconds`."""
-    report = timeline.Report("backpressure", WORKLOAD, subscriptions, SEED, TARGETS)
+    report = Report("backpressure", WORKLOAD, subscriptions, SEED, TARGETS)
     with loaded_cluster(WORKLOAD, subscriptions, RATE, SEED) as (cluster, client, publisher, _):
         capacity = [publisher.full_speed(CAPACITY_PASS_S)[0] for _ in range(CAPACITY_PASSES)]
         report.add("capacity", "events/s", *capacity)
@@ -71,7 +72,7 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> timeline.Report:
 
 def main() -> int:
     """Measure and print, or keep."""
-    parser = timeline.add_options(argparse.ArgumentParser(description=__doc__))
+    parser = add_options(argparse.ArgumentParser(description=__doc__))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=15.0)
     options = parser.parse_args()

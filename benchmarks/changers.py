@@ -57,6 +57,7 @@ def change(task: Changer, pipe: Any) -> None:
     """Change the catalogue between two messages on the pipe, then report the changes made."""
     made = [item["expr"] for item in expressions(pool(task.workload, task.seed), 0, POOL)]
     with Client(task.data_dir, timeout_s=60.0) as client:
+        pipe.send("ready")
         while pipe.recv():
             work = _many if task.rate else _single
             pipe.send(work(client, made, pipe, task))
@@ -126,6 +127,10 @@ class Changers:
             process.start()
             self._pipes.append(mine)
             self._processes.append(process)
+        for pipe in self._pipes:
+            if not pipe.poll(60.0):
+                raise TimeoutError("a client that changes the catalogue does not start")
+            pipe.recv()
 
     @contextlib.contextmanager
     def at_work(self, found: dict[str, Any], only: str | None = None) -> Iterator[None]:

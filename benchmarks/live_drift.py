@@ -37,7 +37,8 @@ from pubsub_cluster.benchmarks.cluster_level import (
     rest,
 )
 from pubsub_cluster.benchmarks.open_loop import for_seconds, publish_on_schedule
-from pubsub_cluster.benchmarks.timeline import TIMEOUT_S, Phase, Report
+from pubsub_cluster.benchmarks.timeline import TIMEOUT_S, Phase
+from pubsub_cluster.benchmarks.timeline_report import Report, add_options
 from pubsub_cluster.benchmarks.workloads import live_drift as workload
 from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
 from pubsub_cluster.client import Client
@@ -46,7 +47,7 @@ from pubsub_cluster.coordinator.tuning.tuner_state import FIRST_SAMPLES, FIRST_S
 from pubsub_cluster.tuner.messages import FrozenTable
 
 RATE = 25  # batches a second; low enough for a frozen tuner to keep up
-STEADY_S, SETTLE_S, SKEW_S, REFERENCE_S = 6.0, 12.0, 25.0, 2.2
+STEADY_S, SETTLE_S, SKEW_S, REFERENCE_S = 6.0, 12.0, 30.0, 2.2
 PASSES, PASS_S = 7, 0.25
 CHECKED = 5  # events with matches, and as many others
 LIVE, FRESH, FROZEN = "live cluster", "fresh build", "frozen tuner"
@@ -219,7 +220,7 @@ def measure(count: int) -> Report:
 
 def main() -> int:
     """Measure and print, or keep."""
-    options = timeline.add_options(argparse.ArgumentParser(description=__doc__)).parse_args()
+    options = add_options(argparse.ArgumentParser(description=__doc__)).parse_args()
     measure(options.subscriptions).publish(options)
     return 0
 

@@ -1,23 +1,17 @@
-"""Follow a running cluster second by second, and report the run as figures and a plot."""
+"""Follow a running cluster second by second."""
 
 from __future__ import annotations
 
-import argparse
-import statistics
-import sys
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks import figures
-from pubsub_cluster.benchmarks.record import ROOT, Figure, range_of, rounded, write
 from pubsub_cluster.client import Client
 from pubsub_cluster.language.arrays import F8, I8
 
@@ -99,55 +93,3 @@ def watch(name: str, cluster: Cluster, rate: float, publish: Callable[[], I8]) -
             if readings[0]["generation"] < build["generation"] <= readings[-1]["generation"]
         ]
     return Phase(name, latency_ms, np.arange(len(latency_ms)) / rate, readings, builds)
-
-
-def add_options(parser: argparse.ArgumentParser) -> argparse.ArgumentParser:
-    """Add the size, and the options of `Report.publish`."""
-    parser.add_argument("--subscriptions", type=int, default=1_000_000)
-    parser.add_argument("--keep", action="store_true", help="write the CSV, the manual's table and its plot")
-    parser.add_argument("--plot", type=Path, help="draw the plot into this file")
-    return parser
-
-
-@dataclass
-class Report:
-    """The phases and figures of one run; a figure with several values shows their median and range."""
-
-    name: str
-    workload: str
-    subscriptions: int
-    seed: int
-    targets: dict[str, str]
-    phases: list[Phase] = field(default_factory=list)
-    values: dict[tuple[str, str], list[float]] = field(default_factory=dict)
-
-    def add(self, figure: str, unit: str, *values: float) -> None:
-        """Add measurements of a figure."""
-        self.values.setdefault((figure, unit), []).extend(values)
-
-    def add_phase(self, phase: Phase) -> None:
-        """Add a phase to the plot, and its latencies to the figures."""
-        self.phases.append(phase)
-        for percent in (50, 99):
-            self.add(f"batch p{percent}, {phase.name}", "ms", float(np.percentile(phase.latency_ms, percent)))
-
-    def publish(self, options: argparse.Namespace) -> None:
-        """Print the figures, and write what the options ask for."""
-        from pubsub_cluster.benchmarks.timeline_plot import draw
-
-        run = self.seed, self.workload, self.subscriptions
-        found = [
-            Figure(name, statistics.median(values), unit, self.targets.get(name, ""), range_of(values), *run)
-            for (name, unit), values in self.values.items()
-        ]
-        for one in found:
-            sys.stdout.write(
-                f"{one.figure:<48}{rounded(one.value):>10} {one.unit:<9}{one.spread:<24}{one.target}\n"
-            )
-        title = f"{self.workload}, {self.subscriptions:,} subscriptions"
-        if options.plot:
-            draw(self.phases, title, options.plot)
-        if options.keep:
-            write(self.name, found)
-            draw(self.phases, title, ROOT / "docs" / "images" / f"{self.name.replace('_', '-')}.svg")
-            figures.main()

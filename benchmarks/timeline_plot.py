@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.benchmarks.timeline import Phase
 from pubsub_cluster.language.arrays import F8
-
-if TYPE_CHECKING:
-    from pubsub_cluster.benchmarks.timeline import Phase
 
 PANELS: tuple[tuple[str, str, Callable[[Phase], F8]], ...] = (
     ("worker CPU,\nµs/event", "log", lambda phase: phase.worker_us()),

@@ -8,6 +8,7 @@ grows slowly otherwise. Late is relative to the usual latency, which depends on 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 WINDOW_S = 0.1
 LATE_FACTOR = 2.0  # of the usual latency
@@ -24,13 +25,19 @@ RELEASE_S = 1.0  # without a publication for this long, changes run freely
 class Backpressure:
     """Limits changes by additive increase and multiplicative decrease.
 
+    Parameters
+    ----------
+    has_backlog : callable
+        Whether many changes are waiting. On a starved machine, their CPU time alone does not show it.
+
     Attributes
     ----------
     usual_s : float
         Typical latency of a window's slowest publication when changes do not interfere.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, has_backlog: Callable[[], bool] = lambda: False) -> None:
+        self._has_backlog = has_backlog
         self.usual_s = LATE_S_MIN / LATE_FACTOR
         self._share = 1.0
         self._window_from_s = self._answered_s = self._rests_until_s = -math.inf
@@ -65,7 +72,7 @@ class Backpressure:
 
     def _adjust(self, used_share: float) -> None:
         late_s = max(LATE_S_MIN, LATE_FACTOR * self.usual_s)
-        is_quiet = used_share < QUIET_SHARE
+        is_quiet = used_share < QUIET_SHARE and not self._has_backlog()
         if is_quiet or self._slowest_s < self.usual_s:
             self.usual_s += SMOOTHING * (min(self._slowest_s, late_s) - self.usual_s)
         if is_quiet or self._slowest_s <= late_s:

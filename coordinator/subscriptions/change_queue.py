@@ -137,7 +137,7 @@ class ChangeQueue:
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
-        self.backpressure = Backpressure()
+        self.backpressure = Backpressure(lambda: self._item_count >= SLICE_ITEMS_LEAST)
 
     def compile_with(self, compiler: Compiler) -> None:
         """Hand expensive expressions to `compiler`; only their own connection waits for them."""

@@ -48,3 +48,10 @@ def test_batches_that_are_always_slow_do_not_hold_changes_back(seconds: float, h
     cluster = Simulation()
     cluster.run(seconds, lambda _: 0.1, has_changes)
     assert cluster.run(2, lambda _: 0.1) == pytest.approx(1)
+
+
+def test_delays_beside_a_backlog_are_not_learned_as_usual() -> None:
+    cluster = Simulation()
+    cluster.control = Backpressure(has_backlog=lambda: True)
+    cluster.run(5, lambda _: 0.1, has_changes=False)
+    assert cluster.control.share(cluster.now_s) == SHARE_MIN

@@ -1,0 +1,34 @@
+"""The live drift benchmark checks each reply against the subscriptions of its version."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+import pytest
+
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.churn import BATCH
+from pubsub_cluster.benchmarks.live_drift import Traffic
+
+COUNT = 10
+
+
+def reply(handles: list[int], version: int = 0) -> Any:
+    offsets = np.array([0] + [len(handles)] * BATCH)
+    return SimpleNamespace(
+        handles=np.array(handles), offsets=offsets, counts=np.diff(offsets), version=version
+    )
+
+
+@pytest.mark.parametrize(("version", "right"), [(14, [3]), (15, [3, 15]), (22, [3, 15]), (23, [15])])
+def test_only_the_matches_of_a_version_pass(version: int, right: list[int]) -> None:
+    def verify(handles: list[int]) -> None:
+        traffic = Traffic(is_skewed=False)
+        traffic._keep(0, reply(handles, version))
+        traffic.verify(COUNT, [reply([3])], [reply([15])])
+
+    verify(right)
+    with pytest.raises(WrongAnswer):
+        verify([3] if len(right) > 1 else [3, 15])
