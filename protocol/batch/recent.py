@@ -6,14 +6,16 @@ import math
 import time
 from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 import msgspec
 import numpy as np
 from numpy.random import default_rng
 
+from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.protocol.batch.decode_columns import pick_events
-from pubsub_cluster.protocol.batch.payload import Buffer, Payload, payload_from_documents
+from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 from pubsub_cluster.protocol.batch.validation import split_columns
 
@@ -79,15 +81,21 @@ def decode_sample(data: Buffer) -> list[Payload]:
     return [Payload(header, buffers, {}) for header, buffers in msgspec.msgpack.decode(data)]
 
 
+@lru_cache(16)
+def _picked(total: int, count: int) -> I8:
+    # Random, because a fixed stride would see only one phase of periodic events.
+    return np.sort(default_rng(0).choice(total, count, replace=False))
+
+
 def _subset(payload: Payload, count: int) -> Payload:
     header, buffers, _ = payload
-    # Random, because a fixed stride would see only one phase of periodic events.
-    picked = np.sort(default_rng(0).choice(header["event_count"], count, replace=False))
+    picked = _picked(header["event_count"], count)
     if header["format"] != "columns":
         offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
-        bounds = zip(offsets[picked].tolist(), offsets[picked + 1].tolist(), strict=True)
-        rows = payload_from_documents(header["format"], [bytes(data[start:stop]) for start, stop in bounds])
-        return rows._replace(header=header | rows.header)
+        starts, stops = offsets[picked], offsets[picked + 1]
+        ends = np.append(0, (stops - starts).cumsum())
+        documents = [data[start:stop] for start, stop in zip(starts.tolist(), stops.tolist(), strict=True)]
+        return Payload({**header, "event_count": count}, [ends.tobytes(), b"".join(documents)], {})
     if len(header["columns"]) > _PICKED_COLUMNS_MAX:
         return slice_payload(payload, 0, count)
     views = [pick_events(view, picked) for view in split_columns(header, buffers)]
