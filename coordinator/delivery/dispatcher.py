@@ -22,7 +22,7 @@ from pubsub_cluster.coordinator.notifications.notifications import NotificationB
 from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, notify_frames
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -87,9 +87,11 @@ class Dispatcher:
         LimitError
             The listener limit is reached, even after removing disconnected ones.
         """
-        if self.listeners.is_full:
+        try:
+            heard = self.listeners.add(identity, owner)
+        except LimitError:
             self.sweep()
-        heard = self.listeners.add(identity, owner)
+            heard = self.listeners.add(identity, owner)
         self.counters.begin(heard.number, owner)
         sequence = int(self.listeners.sequences[heard.number])
         records = self.multicast.listens(identity, heard.number, now_s) if takes_records else None

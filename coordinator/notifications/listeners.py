@@ -9,14 +9,16 @@ the coordinator restarts.
 from __future__ import annotations
 
 import weakref
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.coordinator.tenant_share import check_share
 from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.tenants import tenant_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 LISTENERS_MAX = 10_000
@@ -79,6 +81,7 @@ class Listeners:
         self._by_owner: dict[str, ListenedOwner] = {}
         self._by_number: list[ListenedOwner | None] = []
         self._free_numbers: deque[int] = deque()
+        self._tenant_counts: Counter[str] = Counter()
         self.count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
@@ -121,6 +124,9 @@ class Listeners:
                 remedy="Listen for several owners from one process, or close idle listeners.",
                 limit_name="LISTENERS_MAX",
             )
+        tenant, free = tenant_of(owner), LISTENERS_MAX - self.count
+        check_share(tenant, self._tenant_counts[tenant], free, "listeners", "Close some.", "LISTENERS_MAX")
+        self._tenant_counts[tenant] += 1
         heard = heard or self._enter(owner)
         heard.listeners[identity] = Listener(identity, owner)
         self.listener_counts[heard.number] += 1
@@ -133,6 +139,7 @@ class Listeners:
         if heard is None or heard.listeners.pop(identity, None) is None:
             return NO_OWNER
         self.listener_counts[heard.number] -= 1
+        self._tenant_counts[tenant_of(owner)] -= 1
         self.count -= 1
         self._leave(heard)
         return heard.number

@@ -7,6 +7,7 @@ the coordinator, died between: then they are lost, and said to be.
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections import deque
@@ -17,6 +18,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 from catalogue_model import CatalogueModel
+
+from pubsub_cluster.workers.retained.process import ANSWER_S_MAX
 
 MARGIN_US = 2_000_000  # an event that ends so soon may be told of or not
 SETTLE_S = 4.0  # a death is counted by then
@@ -99,7 +102,7 @@ class RetainedModel:
         """Judge what a new subscription was told."""
         matching = self.model.truth[expression]
         if told is not None and "error" in told:
-            if "s of work" in str(told["error"]):  # the deadline of a search, on a busy host
+            if "busy retainer" in str(told["error"]) and _was_starved(asked):
                 self.count("retained searches timed out")
                 return
             self.count("retained events lost, said")
@@ -128,3 +131,9 @@ class RetainedModel:
                 one = self._shortfalls.popleft()
                 if self.lives() == one.lives:
                     self.model.breach(one.text)
+
+
+def _was_starved(asked: Moment) -> bool:
+    """These searches take milliseconds, so only an overloaded host excuses one that passes its deadline."""
+    is_late = time.time() - asked.now_us / 1e6 >= ANSWER_S_MAX
+    return is_late and os.getloadavg()[0] > 3 * len(os.sched_getaffinity(0))

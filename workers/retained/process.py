@@ -33,7 +33,8 @@ from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, matches
 
 HEARTBEAT_S = 1.0
 SLICE_S = 0.02  # time slice per query
-ANSWER_S_MAX = 4.0  # deadline per query, from its arrival
+WORK_S_MAX = 4.0  # CPU time per query
+ANSWER_S_MAX = 8.0  # from its arrival: outlasts one slow query, but not a client's default timeout
 REPLY_SIZE_BYTES_MAX = 1 << 20
 """The most event bytes in one reply. Further matches are only counted."""
 log = logging.getLogger("pubsub_cluster.retainer")
@@ -41,12 +42,13 @@ log = logging.getLogger("pubsub_cluster.retainer")
 
 @dataclass(slots=True)
 class PendingQuery:
-    """An `Ask` in progress. Items still open at the monotonic time `until_s` get an error."""
+    """An `Ask` in progress. Items get an error after the monotonic time `until_s`, or `WORK_S_MAX`."""
 
     asked: wire.Ask
     until_s: float
     answers: list[bytes] = field(default_factory=list)
     bytes_left: int = REPLY_SIZE_BYTES_MAX
+    work_s: float = 0.0
 
     @property
     def is_done(self) -> bool:
@@ -64,13 +66,16 @@ class QueryRunner:
 
     def work(self, query: PendingQuery, until_s: float) -> None:
         """Answer at least one item of a query, and continue until `until_s`."""
-        if time.monotonic() >= query.until_s and not query.is_done:
-            late = orjson.dumps({"error": unanswered(f"more than {ANSWER_S_MAX:g} s of work").to_dict()})
+        is_spent = query.work_s >= WORK_S_MAX
+        if is_spent or time.monotonic() >= query.until_s:
+            cause = f"{WORK_S_MAX:g} s of work" if is_spent else f"{ANSWER_S_MAX:g} s in a busy retainer"
+            late = orjson.dumps({"error": unanswered(f"more than {cause}").to_dict()})
             query.answers += [late] * (len(query.asked.items) - len(query.answers))
         while not query.is_done:
             item = query.asked.items[len(query.answers)]
+            started_s = time.thread_time()
             try:
-                with TimeSlice(ANSWER_S_MAX):
+                with TimeSlice(WORK_S_MAX):
                     answer = self._answer(query, item)
             except OutOfTime as slow:
                 answer = orjson.dumps({"error": unanswered(f"the pattern {slow} is too slow").to_dict()})
@@ -78,6 +83,7 @@ class QueryRunner:
                 log.exception("retained events could not be searched")
                 answer = orjson.dumps({"error": unanswered(repr(error)).to_dict()})
             query.answers.append(answer)
+            query.work_s += time.thread_time() - started_s
             if time.monotonic() >= until_s:
                 return
 

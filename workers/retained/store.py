@@ -6,15 +6,18 @@ evaluates each new subscription against the valid events.
 Batches are buffered until a query arrives or the buffer fills, and then form a *part*. It is merged with
 earlier parts of similar size, up to `PART_EVENTS_MAX` events, so there are few parts and each event is copied
 a logarithmic number of times. A part is compacted once half of its events are gone.
+
+Each tenant has its own parts, so a query never reads another's events.
 """
 
 from __future__ import annotations
 
 import heapq
 import itertools
-from collections import deque
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -132,6 +135,51 @@ class _Part:
         return np.concatenate(kept)
 
 
+@dataclass(slots=True)
+class _TenantEvents:
+    parts: list[_Part] = field(default_factory=list)
+    waiting: list[tuple[Block, Batch]] = field(default_factory=list)
+    waiting_events: int = 0
+    live: OrderedDict[Batch, None] = field(default_factory=OrderedDict)  # oldest first
+    event_count: int = 0
+    size_bytes: int = 0
+
+    def join(self) -> None:
+        """Turn the buffered batches into a part, merging earlier parts of similar size."""
+        waiting, self.waiting, self.waiting_events = self.waiting, [], 0
+        waiting = [entry for entry in waiting if entry[1].is_live]
+        if not waiting:
+            return
+        blocks = [block for block, _ in waiting]
+        batches = [batch for _, batch in waiting]
+        event_count = sum(block.event_count for block in blocks)
+        while self.parts:
+            last = self.parts[-1]
+            before = last.block.event_count
+            if before >= MERGE_FACTOR * event_count or before + event_count > PART_EVENTS_MAX:
+                break
+            self.parts.pop()
+            blocks.insert(0, last.block)
+            batches = last.batches + batches
+            event_count += before
+        self.parts.append(_part(joined(blocks), batches))
+
+    def compact(self) -> None:
+        """Drop empty parts and rewrite those that are at most half live."""
+        self.waiting = [entry for entry in self.waiting if entry[1].is_live]
+        kept: list[_Part] = []
+        for part in self.parts:
+            live = part.live_count
+            if not live:
+                continue
+            if 2 * live <= part.block.event_count:
+                alive = np.array([batch.is_live for batch in part.batches])
+                block = selected(part.block, np.repeat(alive, np.diff(part.start)))
+                part = _part(block, [batch for batch in part.batches if batch.is_live])
+            kept.append(part)
+        self.parts = kept
+
+
 class RetainedEvents:
     """All retained events.
 
@@ -140,7 +188,7 @@ class RetainedEvents:
     schema : Schema
     limits : Limits
     events_max, size_bytes_max : int
-        The oldest batches are dropped beyond it.
+        Beyond it, the tenant that holds the most loses its oldest batches.
     age_us : int
         A batch is dropped so long after its acceptance.
     """
@@ -150,12 +198,9 @@ class RetainedEvents:
     ) -> None:
         self.schema, self._limits = schema, limits
         self._events_max, self._size_bytes_max, self._age_us = events_max, size_bytes_max, age_us
-        self._parts: list[_Part] = []
-        self._waiting: list[tuple[Block, Batch]] = []
-        self._waiting_events = 0
-        self._by_age: deque[Batch] = deque()
+        self._tenants: dict[str, _TenantEvents] = defaultdict(_TenantEvents)
         self._by_end: list[tuple[int, int, Batch]] = []
-        self._number = 0
+        self._number = self._batch_count = 0
         self._events = self._size_bytes = self._retained = self._expired = self._dropped = 0
 
     @property
@@ -187,22 +232,27 @@ class RetainedEvents:
         self._events += len(batch.event_idx)
         self._retained += len(batch.event_idx)
         self._size_bytes += batch.size_bytes
-        self._by_age.append(batch)
+        own = self._tenants[batch.tenant]
+        own.live[batch] = None
+        own.event_count += len(batch.event_idx)
+        own.size_bytes += batch.size_bytes
+        self._batch_count += 1
         self._number += 1
         heapq.heappush(self._by_end, (batch.until_us, self._number, batch))
-        if len(self._by_end) > 2 * len(self._by_age) + HEAP_SIZE_MIN:  # mostly batches that were dropped
+        if len(self._by_end) > 2 * self._batch_count + HEAP_SIZE_MIN:  # mostly batches that were dropped
             self._by_end = [entry for entry in self._by_end if entry[2].is_live]
             heapq.heapify(self._by_end)
-        self._waiting.append((block, batch))
-        self._waiting_events += len(batch.event_idx)
+        own.waiting.append((block, batch))
+        own.waiting_events += len(batch.event_idx)
         self._evict(now_us)
-        if self._waiting_events >= WAITING_EVENTS_MAX:
-            self._join()
+        if own.waiting_events >= WAITING_EVENTS_MAX:
+            own.join()
 
     def tick(self, now_us: int) -> None:
         """Drop expired events and compact the parts."""
         self._evict(now_us)
-        self._compact()
+        for own in self._tenants.values():
+            own.compact()
 
     def matching(
         self, form: NormalForm, version: int, now_us: int, told_max: int, tenant: str = DEFAULT_TENANT
@@ -211,20 +261,19 @@ class RetainedEvents:
 
         Only the tenant's events that were accepted before `version` and are valid at `now_us` count.
         """
-        self._join()
+        if (own := self._tenants.get(tenant)) is None:
+            return 0, []
+        own.join()
         count = 0
         found: deque[tuple[_Part, npt.NDArray[np.int64]]] = deque()
         check = self._check_of(form)
-        for part in self._parts:
+        for part in own.parts:
             events = events_of(part.block, form)
             if not len(events):
                 continue
             seen = np.array(
                 [
-                    batch.is_live
-                    and batch.version < version
-                    and batch.until_us > now_us
-                    and batch.tenant == tenant
+                    batch.is_live and batch.version < version and batch.until_us > now_us
                     for batch in part.batches
                 ]
             )
@@ -246,7 +295,7 @@ class RetainedEvents:
         return count, list(matches)
 
     def _check_of(self, form: NormalForm) -> RetainedCheck | None:
-        if not self._parts or check_of(form) is None:
+        if check_of(form) is None:
             return None
         from pubsub_cluster.workers.retained.checks import RetainedCheck  # imports Numba
 
@@ -257,57 +306,25 @@ class RetainedEvents:
             batch = heapq.heappop(self._by_end)[2]
             if batch.is_live:
                 self._release(batch, is_expired=batch.valid_until <= now_us)
-        while self._by_age and (
-            not self._by_age[0].is_live
-            or self._events > self._events_max
-            or self._size_bytes > self._size_bytes_max
-        ):
-            batch = self._by_age.popleft()
-            if batch.is_live:
-                self._release(batch, is_expired=False)
+        while self._events > self._events_max or self._size_bytes > self._size_bytes_max:
+            usage = attrgetter("event_count" if self._events > self._events_max else "size_bytes")
+            self._release(next(iter(max(self._tenants.values(), key=usage).live)), is_expired=False)
 
     def _release(self, batch: Batch, is_expired: bool) -> None:
         batch.is_live, batch.buffers, batch.views = False, (), None
         self._events -= len(batch.event_idx)
         self._size_bytes -= batch.size_bytes
+        self._batch_count -= 1
+        own = self._tenants[batch.tenant]
+        own.event_count -= len(batch.event_idx)
+        own.size_bytes -= batch.size_bytes
+        del own.live[batch]
+        if not own.live:
+            del self._tenants[batch.tenant]
         if is_expired:
             self._expired += len(batch.event_idx)
         else:
             self._dropped += len(batch.event_idx)
-
-    def _join(self) -> None:
-        """Turn the buffered batches into a part, merging earlier parts of similar size."""
-        waiting, self._waiting, self._waiting_events = self._waiting, [], 0
-        waiting = [entry for entry in waiting if entry[1].is_live]
-        if not waiting:
-            return
-        blocks = [block for block, _ in waiting]
-        batches = [batch for _, batch in waiting]
-        event_count = sum(block.event_count for block in blocks)
-        while self._parts:
-            last = self._parts[-1]
-            before = last.block.event_count
-            if before >= MERGE_FACTOR * event_count or before + event_count > PART_EVENTS_MAX:
-                break
-            self._parts.pop()
-            blocks.insert(0, last.block)
-            batches = last.batches + batches
-            event_count += before
-        self._parts.append(_part(joined(blocks), batches))
-
-    def _compact(self) -> None:
-        """Drop empty parts and rewrite those that are at most half live."""
-        kept: list[_Part] = []
-        for part in self._parts:
-            live = part.live_count
-            if not live:
-                continue
-            if 2 * live <= part.block.event_count:
-                alive = np.array([batch.is_live for batch in part.batches])
-                block = selected(part.block, np.repeat(alive, np.diff(part.start)))
-                part = _part(block, [batch for batch in part.batches if batch.is_live])
-            kept.append(part)
-        self._parts = kept
 
 
 def _part(block: Block, batches: list[Batch]) -> _Part:

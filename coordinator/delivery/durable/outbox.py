@@ -23,7 +23,9 @@ from pubsub_cluster.coordinator.delivery.durable.receivers import (
     Share,
     StoredReceiver,
 )
+from pubsub_cluster.coordinator.tenant_share import check_share
 from pubsub_cluster.language.errors import LimitError, ProtocolError
+from pubsub_cluster.language.tenants import tenant_of
 
 KNOWN_EVENTS_MAX = 200_000
 """Recent events remembered from before a restart, to deduplicate retried publications."""
@@ -38,7 +40,7 @@ class OutboxQuotas(NamedTuple):
     notifications_max, size_bytes_max : int
         Per receiver; the oldest are dropped first. One publication is kept regardless of size.
     shares_max, all_size_bytes_max : int
-        Across all receivers; the oldest record is dropped first.
+        Across all receivers; the tenant with the largest backlog loses its oldest record first.
     """
 
     receivers_max: int = 1_000
@@ -185,6 +187,10 @@ class Outbox:
                 remedy="Remove unused receivers with `pubsub-cluster forget`.",
                 limit_name="durable_receivers_max",
             )
+        tenant, free = tenant_of(owner), self._bounds.receivers_max - len(self.receivers)
+        remedy = "Remove unused receivers with `pubsub-cluster forget`, or raise durable_receivers_max."
+        held = len(self.receivers.of_tenant(tenant))
+        check_share(tenant, held, free, "durable receivers", remedy, "durable_receivers_max")
         receiver = Receiver(self._next_receiver, owner, name)
         self._next_receiver += 1
         self.receivers.enter(receiver)
@@ -391,7 +397,21 @@ class Outbox:
             oldest, *others = [record for record, _ in zip(self._records.values(), range(2), strict=False)]
             if not others or not others[0].is_committed:
                 return
-            self._drop(oldest)
+            record = self._oldest_of_largest_backlog() or oldest
+            if not record.is_committed:
+                return
+            self._drop(record)
+
+    def _oldest_of_largest_backlog(self) -> Record | None:
+        tenants = self.receivers.by_tenant()
+        if len(tenants) < 2:
+            return None
+        if self.share_count > self._bounds.shares_max:
+            largest = max(tenants, key=lambda own: sum(len(one.queue) for one in own))
+        else:
+            largest = max(tenants, key=lambda own: sum(one.size_bytes for one in own))
+        firsts = (one.queue[0].record for one in largest if one.queue)
+        return min(firsts, key=lambda record: record.number, default=None)
 
     def _give_up(self, receiver: Receiver, head: int) -> None:
         receiver.dropped += head - receiver.head

@@ -141,6 +141,10 @@ class Receivers:
         """Return a tenant's receivers."""
         return self._by_tenant.get(tenant, ())
 
+    def by_tenant(self) -> list[Sequence[Receiver]]:
+        """Return the receivers of each tenant that has any."""
+        return [own for own in self._by_tenant.values() if own]
+
     def connected(self) -> list[Receiver]:
         """Return the receivers that have a connection."""
         return [receiver for attached in self._by_identity.values() for receiver in attached]

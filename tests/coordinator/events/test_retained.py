@@ -73,7 +73,7 @@ def test_bytes_are_bounded_and_given_back() -> None:
     held = store.events.counts.events
     assert 0 < held < 50 and len(store.told(199)) == held
     store.events.tick(5_000)
-    assert store.events.counts.size_bytes == 0 and not store.events._parts
+    assert store.events.counts.size_bytes == 0 and not store.events._tenants
 
 
 @pytest.mark.parametrize("waiting", [1, 4_096])
@@ -90,7 +90,7 @@ def test_parts_are_joined_thinned_out_and_stay_right(monkeypatch: pytest.MonkeyP
         for version in (at + 1, at // 2):
             valid = [n for n, end in expected.items() if end > at and n < version]
             assert store.told(at, version=version) == valid
-    assert len(store.events._parts) < 12
+    assert len(store.events._tenants["default"].parts) < 12
     assert store.told(99, HAS_X) == []
 
 
