@@ -8,6 +8,7 @@ of thousands.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import chain
 from typing import Any
 
@@ -84,6 +85,7 @@ class MatcherEngine(MatchEngine):
         shard_idx: int = 0,
         shard_count: int = 1,
         version: int = 0,
+        keep: Callable[[MatchResult], MatchResult] | None = None,
     ) -> MatchResult:
         """Match a batch; see `MatchEngine.match_batch`.
 
@@ -99,7 +101,8 @@ class MatcherEngine(MatchEngine):
         limit = self._limits.matches_per_batch_max
         if len(found.handles) > limit:
             raise too_many_matches(len(found.handles), limit)
-        return MatchResult(found.offsets.astype(np.int64), found.handles.astype(np.int32))
+        result = MatchResult(found.offsets.astype(np.int64), found.handles.astype(np.int32))
+        return result if keep is None else keep(result)
 
     def warm_up(self) -> None:
         """Compile or load every kernel that `match_batch` will call, by a few subscriptions and events."""

@@ -277,21 +277,23 @@ class WorkerLoop:
             output = slow.result()
         except LimitError as error:
             tenants = self._catalogues.of(task.generation).visibility.tenants
-            if tenants.follow(0) or TENANTS_FIELD in self._slab.read(task.chunk_idx)[0]:
-                error.seen = error.seen if self._patterns(task).uses(error.seen) else None  # may be another's
+            is_shared = tenants.follow(0) or TENANTS_FIELD in self._slab.read(task.chunk_idx)[0]
+            if is_shared and not self._patterns(task).uses(error.seen):  # it may be another tenant's
+                log.warning("refused a batch: %s", error)
+                error.seen, error.remedy = None, f"The cluster's log names the cause. {error.remedy}"
             raise
         return _decoded(output)
 
     def _patterns(self, task: wire.Task) -> PatternUse:
-        """Return the patterns of the live subscriptions of the task's tenant."""
+        """Return the patterns of the visible subscriptions of the task's tenant."""
         catalogue, counts = self._catalogues.of(task.generation), CatalogueCounts(*task.counts)
         tenants = catalogue.visibility.tenants
         tenants.follow(counts.owners)
         is_own = np.isin(
             tenants.of(np.arange(counts.rows)), event_tenants(self._slab.read(task.chunk_idx)[0])
         )
-        removed = catalogue.reader.columns.removed_version[: counts.rows]
-        return PatternUse(catalogue.reader, counts, is_own & ((removed == 0) | (removed > task.version)))
+        is_visible = catalogue.visibility.mask(counts, task.version, task.now_us)
+        return PatternUse(catalogue.reader, counts, is_own & is_visible)
 
     def _encoded(self, task: wire.Task) -> bytes:
         """Match in a fork, which must not use the socket or the counters; the inverse is `_decoded`."""
@@ -314,11 +316,8 @@ class WorkerLoop:
             if has_tenants:
                 events.set_tenants(event_tenants(header)[first : first + events.event_count])
             shard = setup.shard_idx, setup.shard_count
-            found = engine.match_batch(events, task.generation, counts, *shard, task.version)
-            found = catalogue.visibility.keep(found, counts, task.version, task.now_us, events.refused)
-            return (
-                found if events.tenants is None else catalogue.visibility.keep_tenants(found, events.tenants)
-            )
+            keep = catalogue.visibility.filter_for(events, counts, task.version, task.now_us)
+            return engine.match_batch(events, task.generation, counts, *shard, task.version, keep)
 
         batch = engine.read(header, buffers, counts, catalogue.reader)
         if reports and batch.fallback_count and setup.shard_idx == 0:  # every shard reads the same events

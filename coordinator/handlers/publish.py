@@ -17,7 +17,6 @@ from dataclasses import dataclass
 import msgspec
 
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
-from pubsub_cluster.coordinator.access.redaction import redacted
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
@@ -34,7 +33,6 @@ from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
-from pubsub_cluster.language.tenants import Scope
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
 from pubsub_cluster.system.histogram import LatencyHistogram
@@ -103,7 +101,8 @@ class PublishHandler:
             return None
         try:
             publication.received_s = now_s
-            publication.is_repeat = reply_cache.was_answered(key)
+            if reply_cache.was_answered(key):  # its events were delivered and retained then
+                publication.is_repeat, publication.valid_until = True, None
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
                 self.retained.admit()
@@ -204,11 +203,7 @@ class PublishHandler:
         batch = self.batches.close(batch_no)
         self.retained.closed(batch_no)
         self.resources.slab.release(batch.chunk_idx)
-        for publication in batch.group:
-            is_alone = self.registry.is_all_in(Scope(publication.tenant))
-            self._answer(
-                [(publication, Reply({}, error=error if is_alone else redacted(error, publication.tenant)))]
-            )
+        self._answer([(publication, Reply({}, error=error)) for publication in batch.group])
 
     def divided(self, batch_no: int) -> None:
         """Retry the members of a failed group individually."""

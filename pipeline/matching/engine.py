@@ -7,6 +7,7 @@ task carries only a `Selection`.
 from __future__ import annotations
 
 from collections import OrderedDict
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -151,8 +152,12 @@ class _Part:
         """Match events numbered from `first`, splitting the batch if it has too many matches."""
         count = events.header["event_count"]
         batch = self.engine.read(events.header, events.buffers, self.counts)
+        refused: dict[int, PubSubError] = {**batch.refused, **events.refused}
+        keep = partial(
+            self.visibility.keep, counts=self.counts, version=self.version, now_us=at_us, refused=refused
+        )
         try:
-            result = self.engine.match_batch(batch, _GENERATION, self.counts)
+            offsets, rows, _ = self.engine.match_batch(batch, _GENERATION, self.counts, keep=keep)
         except LimitError:
             if count == 1:
                 raise
@@ -161,8 +166,6 @@ class _Part:
                 *self.match(slice_payload(events, 0, half), first, at_us, number),
                 *self.match(slice_payload(events, half, count), first + half, at_us, number),
             ]
-        refused: dict[int, PubSubError] = {**batch.refused, **events.refused}
-        offsets, rows, _ = self.visibility.keep(result, self.counts, self.version, at_us, refused)
         event = np.repeat(np.arange(first, first + count), np.diff(offsets))
         rows = rows.copy()  # the engine's own memory
         handle = self.catalogue.columns.handle[rows].astype(np.int64)

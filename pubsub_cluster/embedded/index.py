@@ -114,8 +114,8 @@ class Index:
             return self._matcher.read(piece.header, piece.buffers, counts)
 
         def visible(events: EventBatch) -> MatchResult:
-            found = self._matcher.match_batch(events, self._attached, counts, version=version)
-            return self._visibility.keep(found, counts, version, now_us, events.refused)
+            keep = self._visibility.filter_for(events, counts, version, now_us)
+            return self._matcher.match_batch(events, self._attached, counts, version=version, keep=keep)
 
         events = read(payload)
         refused = events.refused

@@ -173,3 +173,28 @@ def test_a_slow_pattern_affects_only_its_tenant_while_it_is_live(cluster: Cluste
         assert other.publish(batch).match_count == 0
         other.subscribe_many([{"expr": "m >= 1", "valid_until": 1_000}] * 500 + [{"expr": "m = 2"}])
         assert other.publish({"m": [1, 2] * 1_500}).counts.tolist() == [0, 1] * 1_500
+
+
+@pytest.mark.parametrize("expression", ['t MATCHES "{}"', 'ALL t (@ MATCHES "{}")'])
+def test_invisible_subscriptions_cannot_fail_a_batch(
+    cluster: Cluster, client: Client, expression: str
+) -> None:
+    slow, batch = expression.format(SLOW_PATTERN), [{"t": [LETTERS], "u": 1}]
+    client.subscribe(slow, id="slow")
+    with cluster.client(tenant="bystander", timeout_s=60) as other:
+        other.subscribe_many([{"expr": slow, "valid_until": 1_000}, {"expr": slow, "valid_from": 1 << 52}])
+        assert other.publish(batch).match_count == 0
+        client.subscribe("u = 1")
+        next_generation(client)
+        assert other.publish(batch).match_count == 0
+    with pytest.raises(LimitError, match="deadline"):
+        client.publish(batch)
+    client.unsubscribe("slow")
+    assert client.publish(batch).match_count == 1
+
+
+def test_a_retry_with_an_uncached_reply_retains_nothing_twice(client: Client) -> None:
+    client.subscribe_many([{"expr": "kept = 1", "id": f"{at:01000}"} for at in range(100)])
+    for _ in range(2):
+        client.publish([{"kept": 1}] * 50, ids=True, batch_id="kept", valid_until=1 << 52)
+    assert client.subscribe("kept = 1").retained.count == 50

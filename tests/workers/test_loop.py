@@ -36,7 +36,7 @@ def test_what_is_said_of_a_batch_and_when(monkeypatch: Any) -> None:
         match_batch=lambda *_: result,
         observe=lambda *_: Observation(1, np.zeros((1, 1), np.int64)),
     )
-    visibility = SimpleNamespace(keep=lambda *_: result, tenants=SimpleNamespace(follow=lambda _: False))
+    visibility = SimpleNamespace(filter_for=lambda *_: None, tenants=SimpleNamespace(follow=lambda _: False))
     parts = {
         "setup": SETUP,
         "slab": SimpleNamespace(read=lambda chunk_idx: (said.append("reads") or {}, [])),

@@ -16,6 +16,7 @@ from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.workers.checks.assembler import Assembler
 from pubsub_cluster.workers.checks.outline import OutlineReader
@@ -145,7 +146,7 @@ class Checker:
     def _too_expensive(self, row: int) -> LimitError:
         return LimitError(
             "a subscription takes too many steps on one event",
-            seen=self.catalogue.subscription_id(row),
+            seen=unqualified(self.catalogue.subscription_id(row)),
             limit=STEPS_MAX,
             remedy="Use fewer predicates inside ANY and ALL, or publish shorter arrays.",
             limit_name="check_steps_max",

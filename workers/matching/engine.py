@@ -9,7 +9,7 @@ merging them.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -205,6 +205,7 @@ class MatchEngine:
         shard_idx: int = 0,
         shard_count: int = 1,
         version: int = 0,
+        keep: Callable[[MatchResult], MatchResult] | None = None,
     ) -> MatchResult:
         """Match a batch.
 
@@ -220,6 +221,8 @@ class MatchEngine:
             This engine's part of the delta; its part of the layout is `partition_mine` of `attach_layout`.
         version : int
             Delta rows removed at this version or before are left out; others may be in the answer.
+        keep : callable, optional
+            Drops invisible candidates. It runs before the checks, so that these cannot fail the batch.
 
         Raises
         ------
@@ -234,6 +237,8 @@ class MatchEngine:
                 "no layout of this generation is attached", seen=generation, limit=sorted(self._generations)
             )
         found = self._candidates(batch, known, counts, (shard_idx, shard_count), version)
+        if keep is not None:
+            found = keep(found)
         if not known.checker.rows.follow(counts):
             return found
         kept = known.checker.confirm(batch, found.event_offsets, found.rows)

@@ -1,4 +1,4 @@
-"""Spares a slow batch the patterns of other tenants and of removed subscriptions.
+"""Spares a slow batch the patterns of other tenants and of removed or expired subscriptions.
 
 The index tests them too and drops their matches later. Skipping them leaves wrong entries in the string
 caches, so only a fork that ends with its batch may set `skipped`.

@@ -9,7 +9,7 @@ import time
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import CallerError, Client, ForbiddenError, LimitError, QuotaError, StoreError
+from pubsub_cluster import CallerError, Client, ForbiddenError, QuotaError, StoreError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, SERVER_KEY_FILE
@@ -17,11 +17,9 @@ from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.audit import DENIALS_PER_INTERVAL_MAX, AuditLog
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
-from pubsub_cluster.coordinator.access.redaction import redacted
 from pubsub_cluster.coordinator.access.rules import Principal, authorise
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receivers
 from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
-from pubsub_cluster.language.tenants import qualified
 
 
 def addition(name="ann", **settings):
@@ -132,17 +130,3 @@ def test_a_flood_of_denials_is_counted_in_few_lines(caplog):
         audit.tick(0.0)
     assert len(caplog.records) == 2 * DENIALS_PER_INTERVAL_MAX + 1
     assert sum(record.fields["count"] for record in caplog.records) == 1_000
-
-
-@pytest.mark.parametrize(
-    ("limit_name", "seen", "tenant", "shown"),
-    [
-        ("check_steps_max", qualified("acme", "rule"), "acme", "rule"),
-        ("check_steps_max", "rule", "acme", None),
-        ("batch_deadline_s", "secret.*", "default", None),
-        ("matches_per_batch_max", 7, "acme", 7),
-    ],
-)
-def test_a_batch_error_names_nothing_of_another_tenant(limit_name, seen, tenant, shown):
-    error = redacted(LimitError("refused", seen=seen, limit_name=limit_name), tenant)
-    assert (error.seen, error.fields) == (shown, {"limit_name": limit_name})

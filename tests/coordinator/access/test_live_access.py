@@ -167,6 +167,13 @@ def test_an_unknown_token_is_refused(cluster, token):
         client.ping()
 
 
+def test_an_endpoint_may_be_the_first_argument(cluster, owner):
+    made = owner.account_add("positional", tenant="positional", roles=ROLES)
+    with Client(cluster.config.listen, credentials=made, timeout_s=TIMEOUT_S) as client:
+        client.subscribe("x = 1", id="remote")
+        assert matched(client, {"x": 1}) == ["remote"]
+
+
 def test_each_tenant_matches_as_if_it_were_alone(cluster, login, owner):
     draw = random.Random(1)
     atoms = ["x = 1", "x > 1", "NOT y = 2", "NOT EXISTS z", 'ANY ATTRIBUTE CONTAINS "n"', "y IN (1, 3)"]
