@@ -155,7 +155,16 @@ def quota(tenant: str, data_dir: Path | None, as_json: bool, **given: str | None
     limits = {
         name: None if text == "none" else click.INT(text) for name, text in given.items() if text is not None
     }
-    found = _call(data_dir, lambda calls: calls.quota(tenant, **limits))
+
+    async def apply(calls: AccountCalls) -> dict[str, Any]:
+        found = await calls.quota(tenant, **limits)
+        if tenant not in {DEFAULT_TENANT, *(one["tenant"] for one in await calls.account_list())}:
+            note(
+                f"The tenant {tenant} has no account yet. Check its name with `pubsub-cluster account list`."
+            )
+        return found
+
+    found = _call(data_dir, apply)
     rows = [(name, limit, found.get("usage", {}).get(name)) for name, limit in found["quotas"].items()]
     emit_json(found) if as_json else click.echo(table(("quota", "limit", "used"), rows))
 

@@ -130,3 +130,12 @@ def test_a_flood_of_denials_is_counted_in_few_lines(caplog):
         audit.tick(0.0)
     assert len(caplog.records) == 2 * DENIALS_PER_INTERVAL_MAX + 1
     assert sum(record.fields["count"] for record in caplog.records) == 1_000
+
+
+def test_a_quota_for_a_misspelt_tenant_gets_a_note(tmp_data_dir):
+    def run(line):
+        return CliRunner().invoke(cli, [*line.split(), "--data", str(tmp_data_dir)]).stderr
+
+    run("account add ann --tenant acme --role publisher")
+    assert "has no account" in run("quota acmee --bytes 9")
+    assert "has no account" not in run("quota acme --bytes 9")
