@@ -14,7 +14,14 @@ from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
 from pubsub_cluster.language.dialects import dialect_of
-from pubsub_cluster.language.expression import TEXT_OPERATORS, And, Atom, predicates_of, with_full_names
+from pubsub_cluster.language.expression import (
+    TEXT_OPERATORS,
+    And,
+    Atom,
+    Expression,
+    predicates_of,
+    with_full_names,
+)
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint import rules
 from pubsub_cluster.language.lint.findings import Finding
@@ -118,8 +125,13 @@ class Linter:
             return
         if any(one.text_operator == SHAPE and "quantified" in str(one.constants) for one in predicates):
             if len(expression) <= TEXT_BYTES_MAX:
-                yield from self._of_predicates(list(_element_predicates(form)), expression)
+                check = check_of(form) or And(())
+                yield from self._of_predicates(list(_element_predicates(check)), expression)
+                if _is_text(expression):
+                    yield from rules.scope_findings(check, decoded(expression))
             return  # conditions on different elements do not contradict each other
+        if any(one.text_operator == SHAPE and "within" in str(one.constants) for one in predicates):
+            return  # nor do the latitude and longitude of one position
         finding = None
         for clause in form.clauses or ():  # one satisfiable clause is enough
             required = [predicates[code >> 1] for code in clause if not code & 1]
@@ -148,9 +160,9 @@ def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_L
     return Linter(schema).check(form, msgspec.json.encode(written))
 
 
-def _element_predicates(form: NormalForm) -> Iterator[Predicate]:
+def _element_predicates(check: Expression) -> Iterator[Predicate]:
     """Yield the predicates inside ANY and ALL; a normal form lists only those that can be indexed."""
-    for node, scope in islice(predicates_of(check_of(form) or And(())), PREDICATES_MAX):
+    for node, scope in islice(predicates_of(check), PREDICATES_MAX):
         # A check stores case-insensitive equalities as patterns, which are not the author's.
         if scope is None or not isinstance(node, Atom) or node.ignore_case:
             continue

@@ -14,6 +14,7 @@ from pubsub_cluster.language.expression import (
     Comparison,
     Expression,
     Reference,
+    Within,
     full_name,
     paths_of,
     predicates_of,
@@ -43,6 +44,7 @@ class EventProfile:
         self.event_count = 0
         self._schema = schema
         self._names: dict[str, None] = {}
+        self._several: set[str] = set()
         self._kinds: dict[str, Counter[frozenset[str]]] = {name: Counter() for name in wanted}
         self._values: dict[str, dict[type, dict[Any, None]]] = {name: {} for name in wanted}
 
@@ -53,6 +55,8 @@ class EventProfile:
             self._names.update(dict.fromkeys(islice(event, NAMES_MAX)))
         for name in event.keys() & self._kinds.keys():
             self._kinds[name][kinds_of(event[name])] += 1
+            if len(event[name]) > 1:
+                self._several.add(name)
             for value in event[name]:
                 if len(known := self._values[name].setdefault(type(value), {})) < VALUES_MAX:
                     known[value] = None
@@ -90,17 +94,27 @@ class EventProfile:
                         yield Finding(
                             "type_mismatch", f"{cited(name)} is used in arithmetic but holds no number."
                         )
-                    elif (
-                        not operand.as_number
-                        and set(self._kinds[name]) == {frozenset({"number", "string"})}
-                        and len(operand.path) == 1
-                        and scope is None
-                    ):
+                    elif name in self._several and scope is None and operand == Reference((name,)):
                         yield Finding(
-                            "type_mismatch",
-                            f"{cited(name)} is used in arithmetic but holds both a number and a string, as "
-                            "an undeclared time column does. Declare it as a timestamp.",
+                            "several_values",
+                            f"{cited(name)} is used in arithmetic but has several values. Use ANY for an "
+                            "array, and declare a time column as a timestamp.",
                         )
+            elif isinstance(predicate, Within):
+                yield self._of_circle(predicate, scope)
+
+    def _of_circle(self, circle: Within, scope: str | None) -> Finding | None:
+        names = [full_name(path, scope) for path in circle.point]
+        for name in names:
+            counts = self.kind_counts(name)
+            is_object = any(each.startswith(f"{name}.") for each in self._names)
+            if (counts or is_object) and "number" not in counts and f"{name}.coordinates" not in self._names:
+                return Finding(
+                    "type_mismatch",
+                    f"{cited(name)} holds neither numbers nor a GeoJSON point. Name two numeric attributes "
+                    "with POINT(latitude, longitude).",
+                )
+        return None
 
     def _is_other_sns_form(self, name: str) -> bool:
         """Return whether a missing name is expected: SNS filters cover both messages and plain bodies."""

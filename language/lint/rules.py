@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
+from pubsub_cluster.language.expression import Expression, paths_of, predicates_of
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import DomainKind, Schema
@@ -128,6 +129,19 @@ def stray_word_findings(text: str, schema: Schema) -> Iterator[Finding]:
                 "stray_word",
                 f"{cited(word)} alone tests a Boolean attribute. {advice} Add = TRUE if it is right.",
             )
+
+
+def scope_findings(check: Expression, text: str) -> Iterator[Finding]:
+    """Check for an array's own name inside its ANY or ALL; backquotes confirm it."""
+    for predicate, scope in predicates_of(check):
+        for name in (str(path[0]) for path in paths_of(predicate)) if scope else ():
+            if f"{name}.".startswith(f"{scope}.") and f"`{name}`" not in text and f"].{name}" not in text:
+                meant = cited(name[len(str(scope)) + 1 :] or "@")[1:-1]
+                yield Finding(
+                    "repeated_scope",
+                    f"inside ANY and ALL, {cited(name)} means {cited(f'{scope}.{name}')}. "
+                    f"Write {meant}, or use backquotes if it is right.",
+                )
 
 
 def interval_findings(text: str) -> Iterator[Finding]:

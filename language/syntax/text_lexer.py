@@ -71,7 +71,7 @@ _TOKEN: Final = re.compile(
     | (?P<word>{BARE_NAME.pattern})
     | (?P<quoted>"(?:[^"\\]++|\\.|"")*+"|'(?:[^'\\]++|\\.|'')*+'|`(?:[^`\\]++|\\.)*+`)
     | (?P<connective>&&|\|\||!(?![=~]))
-    | (?P<sign><=|>=|!=|<>|==|[=<>()\[\],+*/%]|-(?![0-9])|(?<=\])\.)
+    | (?P<sign><=|>=|!=|<>|==|[=<>()\[\],+*/%]|-(?![0-9-])|(?<=\])\.)
     | (?P<end>\Z)
     )""",
     re.VERBOSE | re.DOTALL | re.IGNORECASE,
@@ -184,6 +184,9 @@ def _no_token(text: str, position: int) -> TextSyntaxError:
         return error_at(
             text, start, "a quote is not closed", seen=char, advice="Close it, or write \\ before it."
         )
+    if text.startswith(("--", "#"), start):  # `a = 1 -- note` must not become a subtraction
+        advice = "Strings go in quotes. In a file, a comment needs a line of its own."
+        return error_at(text, start, "unexpected character", seen=char, advice=advice)
     if char.isdigit() or char in "-.+":
         return error_at(
             text,

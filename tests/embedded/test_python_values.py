@@ -143,7 +143,7 @@ def test_an_undeclared_time_column_is_text_and_microseconds(other: Any) -> None:
             assert engine.publish(frame).counts.tolist() == counts, text
             assert engine.preview(text).match_rate == sum(counts) / 3
             engine.unsubscribe("x")
-    assert "Declare it as a timestamp" in engine.preview("ts - 5 > 0", frame).warnings[0].message
+    assert "declare a time column" in engine.preview("ts - 5 > 0", frame).warnings[0].message
 
 
 @pytest.mark.parametrize("domain", ["integer", "timestamp"])

@@ -19,6 +19,7 @@ from pubsub_cluster.language.values import check_name
         ("a = 1 AND path\tUNDR 'x'", "Did you mean UNDER"),
         ("type = image/png", "string without quotes"),
         ("title LIKE *bike*", "patterns go in quotes"),
+        ("price > 100 -- expensive", "line of its own"),
         ("1 < price < 2", "cannot be chained"),
     ],
 )

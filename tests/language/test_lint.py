@@ -23,6 +23,7 @@ MISTAKES = [
         ("stray_word", text)
         for text in ("Alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
     ],
+    ("repeated_scope", "ANY tags (tags = 'a')"),
     ("odd_name", "$.price > 100"),
     ("timestamp_as_string", "ts < '2026-03-05 12:00:00'"),
     ("timestamp_unit", "seen > 1767225600"),
@@ -35,6 +36,7 @@ SOUND = [
     "a > '2026-01-01'", "seen > '2026-01-01T00:00:00Z'", r"a = r'C:\temp'", r"a = 'one\ntwo'", "`a:` = 1",
     "labels = 'a' AND labels = 'b'", "ANY x (a = 1) AND ANY x (a = 2)", "x[0] = 1 AND x[1] = 2",
     "ANY x (a = 'b_c' IGNORE CASE)", "a + 1 > b", "`urgent`", "urgent = TRUE", "user.isAdmin", "NOT urgent",
+    "p WITHIN 5 km OF (52.5, 13.4)", "ANY x (`x` = 1)", "x[0].x = 1",
     "a = 'b' AND urgent", "a = 'b' OR is_late", "a = 'b' OR c = TRUE", "a = \"'b' OR c)\" AND d",
 ]  # fmt: skip
 
@@ -73,3 +75,17 @@ def test_windows(window: dict[str, Any], text: str) -> None:
 def test_messages_escape_control_characters() -> None:
     (finding,) = lint("`\x1b[2J` = b")
     assert finding.message.isprintable()
+
+
+@pytest.mark.parametrize(
+    ("text", "value", "codes"),
+    [
+        ("p WITHIN 5 km OF (1, 2)", {"lat": 1, "lon": 2}, ["type_mismatch"]),
+        ("p WITHIN 5 km OF (1, 2)", {"type": "Point", "coordinates": [2, 1]}, []),
+        ("POINT(p.lat, p.lon) WITHIN 5 km OF (1, 2)", {"lat": "1", "lon": "2"}, ["type_mismatch"]),
+        ("p * 2 > 1", [1, 2], ["several_values"]),
+        ("p[0] * 2 > 1 AND ANY p (@ * 2 > 1)", [1, 2], []),
+    ],
+)
+def test_a_preview_finds_values_that_cannot_be_computed_with(text: str, value: Any, codes: list[str]) -> None:
+    assert [each.code for each in Engine().preview(text, [{"p": value}]).warnings] == codes
