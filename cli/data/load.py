@@ -209,7 +209,7 @@ def load(
             raise click.UsageError("--sample requires --dry-run.")
         found = read_rules(paths, logsources_file, assumed, pipelines)
         if dry_run:
-            show_rules(found, sample_paths, logsources_file, as_json)
+            show_rules(found, sample_paths, logsources_file, as_json, plain_text=bool(assumed))
         else:
             load_into(connect, found, owner, replace, as_json)
         return

@@ -72,12 +72,16 @@ def read_rules(
 
 
 def show_rules(
-    found: RuleSet, sample_paths: Sequence[str], logsources_file: Path | None, as_json: bool
+    found: RuleSet,
+    sample_paths: Sequence[str],
+    logsources_file: Path | None,
+    as_json: bool,
+    plain_text: bool = False,
 ) -> None:
     """Print the dry-run report: the most expensive rules first, refused rules last."""
     from pubsub_cluster.cli.rules.expected_cost import expected_costs, sample_events
 
-    sample = sample_events(sample_paths, logsources_file) if sample_paths else None
+    sample = sample_events(sample_paths, logsources_file, plain_text=plain_text) if sample_paths else None
     costs = expected_costs(found.rules, sample)
     priced = sorted(zip(found.rules, costs, strict=True), key=lambda each: -(each[1] or 0.0))
     event_count = 0 if sample is None else sample.event_count
@@ -166,6 +170,7 @@ def _note_others(found: RuleSet) -> None:
         unseen = len(sources) - SOURCES_SHOWN_MAX
         more = f"{counted(unseen, 'more log source')} not shown; " if unseen > 0 else ""
         note(f"  {more}--dry-run lists every rule, --logsources FILE maps log sources.")
+        note("  --logsource NAME applies the rules of one log source to every event.")
 
 
 def _item(rule: Rule, owner: str | None) -> dict[str, Any]:

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-import msgspec
 
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.batches import Batch, Batcher
 from pubsub_cluster.cli.inputs import event_options, options_for
 from pubsub_cluster.cli.output.render import counted, printable
-from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.cli.rules.match import renames, rules_options
 from pubsub_cluster.language.errors import EventError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.language.timestamps import parse_timestamp
@@ -24,18 +21,8 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Matches
     from pubsub_cluster.client.operations.calls import AnswerName
     from pubsub_cluster.readers import ReadOptions
-    from pubsub_cluster.sigma_rules.detection.detector import EventForm
 
 IDS_SHOWN_MAX = 8
-
-
-def normalised_line(form: EventForm, line: bytes) -> bytes:
-    """Normalise a log line for Sigma rules. An invalid line stays as it is, for the cluster to refuse."""
-    try:
-        event = form.flat(line)
-        return line if event is None else msgspec.json.encode(form.seen(event))
-    except EventError:
-        return line
 
 
 def _published(client: Client, batch: Batch, **how: Any) -> Matches:
@@ -106,7 +93,9 @@ def publish(
         raise click.UsageError("--map, --map-file and --logsources require --sigma")
     convert = None
     if sigma:
-        convert = partial(normalised_line, sigma_form(renames(maps, map_file), logsources_file))
+        from pubsub_cluster.cli.data.publish_sigma import LogLines
+
+        convert = LogLines(renames(maps, map_file), logsources_file)
     with connect() as client:
         hello = client.hello()
         limits, options = hello["limits"], options_for(read_options, sigma, Schema.from_json(hello["schema"]))

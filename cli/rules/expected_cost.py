@@ -58,7 +58,9 @@ def expected_costs(rules: Sequence[Rule], sample: EventSample | None) -> list[fl
     return found
 
 
-def sample_events(sources: Sequence[str], logsources_file: Path | None) -> EventSample:
+def sample_events(
+    sources: Sequence[str], logsources_file: Path | None, plain_text: bool = False
+) -> EventSample:
     """Return a seeded reservoir sample of normalised log events, skipping invalid lines."""
     from pubsub_cluster.protocol.batch import payload_from_dicts
     from pubsub_cluster.protocol.batch.decode import decode_payload
@@ -71,7 +73,7 @@ def sample_events(sources: Sequence[str], logsources_file: Path | None) -> Event
     bad_count = 0
 
     events: list[dict[str, Any]] = []
-    for line in _picked_lines(sources):
+    for line in _picked_lines(sources, plain_text):
         try:
             events.append(normaliser.normalise(with_sigma_names(parse_line(line) or {})))
         except PubSubError:
@@ -85,13 +87,18 @@ def sample_events(sources: Sequence[str], logsources_file: Path | None) -> Event
     return sample
 
 
-def _picked_lines(sources: Sequence[str]) -> list[bytes]:
+def _picked_lines(sources: Sequence[str], plain_text: bool) -> list[bytes]:
     from pubsub_cluster.readers import Reader, ReadOptions
 
     chance = random.Random(SEED)
     picked: list[bytes] = []
     seen = 0
-    reader = Reader(sources, options_for(ReadOptions(), is_sigma=True), on_bad=print_bad, on_note=print_note)
+    reader = Reader(
+        sources,
+        options_for(ReadOptions(plain_text=plain_text), is_sigma=True),
+        on_bad=print_bad,
+        on_note=print_note,
+    )
     with Progress("Sampling", reader.size_bytes(), "B") as bar:
         for block in reader.blocks():
             for line in block.lines:

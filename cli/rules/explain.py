@@ -112,7 +112,7 @@ def explain(
     with _source(
         rule_paths, logsources_file, schema_file, connect, is_sigma, assumed, pipelines, dialect, needs_source
     ) as source:
-        form = _form(source, renamed, logsources_file, schema_file)
+        form = _form(source, renamed, logsources_file, schema_file, is_sigma)
         options = options_for(
             replace(read_options, member=member, plain_text=bool(assumed)), form.is_sigma, form.schema
         )
@@ -180,10 +180,17 @@ def _source(
 
 
 def _form(
-    source: Source | None, renamed: dict[str, str], logsources_file: Path | None, schema_file: Path | None
+    source: Source | None,
+    renamed: dict[str, str],
+    logsources_file: Path | None,
+    schema_file: Path | None,
+    is_sigma: bool,
 ) -> EventForm:
+    from pubsub_cluster.cli.rules.explain_sources import sigma_form
     from pubsub_cluster.sigma_rules.detection.detector import EventForm
 
+    if source is None and is_sigma:
+        return sigma_form(renamed, logsources_file, schema_in(schema_file))
     if source is None:
         return EventForm(None, renamed, schema=schema_in(schema_file))
     return source.form(renamed, logsources_file)

@@ -123,6 +123,9 @@ class RuleSource:
             found = [position for position, each in enumerate(names) if fold(each) == wanted]
             if found:
                 return self.subjects(found[:1])[0], self._book.expressions[found[0]]
+        for unused in (*self._book.refused, *self._book.not_applicable):
+            if fold(unused.title) == wanted:
+                raise UnknownIdError("this rule is not used", seen=name, remedy=unused.reason)
         titles = [rule.title for rule in rules]
         near = [title for title in titles if wanted in fold(title)][:SUGGESTIONS_MAX]
         near = near or difflib.get_close_matches(name, titles, SUGGESTIONS_MAX)

@@ -14,6 +14,7 @@ from pubsub_cluster.cli.inputs import print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
+from pubsub_cluster.cli.rules.idle_rules import IdleRules
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.logs.exports import advice
@@ -91,17 +92,21 @@ class MatchRun:
 
     def read(self, printer: DetectionPrinter | None) -> None:
         """Match all events of all files."""
-        tally = self.detector.tally
+        tally, idle = self.detector.tally, IdleRules()
         with Progress("Matching", self._size_bytes, "B") as bar:
             blocks = self.reader.blocks(tables=self.detector.takes_tables)
             for path, blocks_of_file in groupby(blocks, lambda block: block.path):
                 file = Coverage()
                 for block in blocks_of_file:
                     self._name_of_path[path] = block.file
+                    if not self.book.is_sigma:
+                        idle.add(block)
                     self._match(block, file, printer)
                     bar.advance(block.stored_bytes, f"{tally.event_count:,} events")
                 file.event_count = tally.event_count - self.coverage.event_count
                 self._account_for(path, file)
+        for cause in idle.causes(self.book, self._form, {each.rule.id for each in self.totals.sorted()}):
+            _warn(cause)
         for old in sorted(self._form.unused):
             _warn(f"the mapping {old}={self._form.renamed[old]} applied to no event.")
         if not (self.reader.file_count or self.reader.bad_count):

@@ -211,3 +211,19 @@ def test_an_expression_is_never_a_header(text: str) -> None:
 def test_load_reports_a_damaged_file_at_the_first_unread_line() -> None:
     Path("rules").write_bytes(gzip.compress(b"k = 1\n" * 3)[:-6])
     assert [each["line"] for each in json.loads(run("load --dry-run --json rules").stdout)["errors"]] == [4]
+
+
+@pytest.mark.parametrize(
+    ("events", "cause"),
+    [
+        ('{"k": "1"}', "[type_mismatch]"),
+        ('{"data": {"k": 1}}', "Did you mean `data.k`"),
+        (written(pa.table({"K": [1]})), "Did you mean `K`"),
+        ('{"k": 2}', None),
+        ('{"k": "1"}\n{"k": 1}', None),
+    ],
+    ids=["type", "nested", "table", "no cause", "matched"],
+)
+def test_match_names_the_likely_cause_of_a_rule_without_matches(events: Any, cause: str | None) -> None:
+    said = run("match --rules rules -", events).stderr
+    assert cause in said if cause else "Warning" not in said

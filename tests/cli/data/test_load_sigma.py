@@ -14,9 +14,8 @@ pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 from click.testing import CliRunner
 
 from pubsub_cluster.cli import common
-from pubsub_cluster.cli.data.publish import normalised_line
+from pubsub_cluster.cli.data.publish_sigma import LogLines
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.client import Subscription
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.sigma_rules.events import normalise
@@ -162,7 +161,7 @@ def test_without_the_parser(folder: Path, monkeypatch: pytest.MonkeyPatch) -> No
 
 def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
     extra = tmp_path / "more.toml"
-    form = sigma_form({"eid": "EventID"}, None)
+    convert = LogLines({"eid": "EventID"}, None)
     lines = [
         b'{"EventID": 4688, "Data": {"Ok": true, "List": [1, 2]}, "Channel": "Security"}\r\n',
         b"\n",
@@ -170,7 +169,7 @@ def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
         b"no event\n",
         b'{"a": {"b": 1}, "a.b": 2}',
     ]
-    sent = [normalised_line(form, line) for line in lines]
+    sent = [convert(line) for line in lines]
     assert sent[1] == lines[1] and sent[3] == lines[3], "the cluster refuses them"
     assert json.loads(sent[4]) == {"a.b": ["1", "2"]}
     assert json.loads(sent[0]) == normalise(json.loads(lines[0]))
@@ -182,3 +181,21 @@ def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
     extra.write_text("{}\n")
     wrong = CliRunner().invoke(cli, ["publish", str(extra), "--map", "a=b"])
     assert wrong.exit_code == 2 and "require --sigma" in wrong.output
+
+
+def test_publishing_warns_once_about_an_unknown_log(capsys: pytest.CaptureFixture[str]) -> None:
+    convert = LogLines({}, None)
+    convert(b'{"Channel": "Security", "EventID": 1}')
+    assert not capsys.readouterr().err
+    convert(b'{"MachineName": "pc", "LogName": "Security"}')
+    convert(b'{"a": 1}')
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert "PowerShell export has no field names" in warning
+
+
+def test_a_named_log_source_takes_a_sample_of_plain_text(folder: Path) -> None:
+    (log := folder / "log.txt").write_text("show run\nno logging on\n")
+    result = run(
+        str(folder / "one.yml"), "--logsource", "cisco/aaa", "--dry-run", "--json", "--sample", str(log)
+    )
+    assert json.loads(result.stdout)["sampled_events"] == 2

@@ -267,3 +267,10 @@ def test_a_rule_can_test_a_whole_object(tmp_path: Path, selection: Any, lines: l
     given = [{"rules": [{"Status": "Suspended"}]}, {"rules": [{"Status": "Enabled"}]}, None]
     log = "\n".join(json.dumps(event | {"requestParameters": each}) for each in given)
     assert found(f"{rule(tmp_path, selection, product='aws', service='cloudtrail')} -", stdin=log) == lines
+
+
+def test_explain_normalises_for_an_expression_and_names_an_unused_rule(tmp_path: Path) -> None:
+    event = "--event windows/evtx_dump.jsonl"
+    assert run(f"'EXISTS EventID' --sigma {event}", None, "explain").stdout.endswith("holds\n")
+    rules = rule(tmp_path, ["a"], product="cisco", service="aaa")
+    assert "this rule is not used" in run(f"'A rule' {rules} {event}", None, "explain").stderr
