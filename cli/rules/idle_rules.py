@@ -42,7 +42,7 @@ class IdleRules:
         for line in self._lines if idle else ():
             with suppress(EventError):  # reported while matching
                 if (event := form.flat(line)) is not None:
-                    profile.add(form.values(event))
+                    profile.add(dict(form.values(event)))
         said = set()
         for name, tree in idle.items():
             for finding in profile.findings(tree):

@@ -135,6 +135,7 @@ def test_an_undeclared_time_column_is_text_and_microseconds(other: Any) -> None:
     engine, frame = Engine(), pd.DataFrame({"ts": [TEN, TEN + HOUR, None], "a": [other] * 3})
     for constant in ("'2026-03-05T10:00:00Z'", SECONDS * 10**6):
         for text, counts in {
+            f"NOT ANY ts (@ = {constant})": [0, 1, 1],
             f"ts = {constant}": [1, 0, 0],
             f"ts != {constant}": [0, 1, 0],
             f"ts > {constant} OR ts IS NULL": [0, 1, 1],

@@ -8,6 +8,7 @@ rows it has only the attributes that the scanner selected.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -60,15 +61,13 @@ class EventBatch:
         The entries of rows.
     dense : DenseColumns or None
         Columns to use as they are.
-    documents : tuple or None
-        Bytes, offsets and format of rows.
     fallback_count : int
         Rows that the scanner left to the plain decoder.
     """
 
     flat: FlatBatch | None = None
     dense: DenseColumns | None = None
-    documents: tuple[Buffer, I8, str] | None = None
+    _has_unread_times = False
     fallback_count = 0
     tenants: I8 | None = None
     _raw: RawBatch | None = None
@@ -88,10 +87,16 @@ class EventBatch:
         self.names = names
         self._decode = (header, buffers, schema, limits)
         if header["format"] in DECODERS:
-            buffers = with_times(header, buffers, schema)
-            documents, offsets = memoryview(buffers[1]).cast("B"), np.frombuffer(buffers[0], np.int64)
-            self.documents = documents, offsets, header["format"]
-            self._take((scanner or Scanner(names)).read(*self.documents))
+            scanner = scanner or Scanner(names)
+            if "times" in header and not scanner.wants_all:
+                self._has_unread_times = not any(
+                    name in names.wanted or schema.get(name) for name in header["times"]
+                )
+            if self._has_unread_times:
+                documents = _documents(header, buffers)
+            else:
+                documents = self.documents = _documents(header, with_times(header, buffers, schema))
+            self._take(scanner.read(*documents))
         elif (
             header["format"] == "columns"
             and schema.types is None
@@ -125,6 +130,14 @@ class EventBatch:
         batch = cls({"format": "decoded", "event_count": raw.event_count}, [], names)
         batch._raw = raw
         return batch
+
+    @cached_property
+    def documents(self) -> tuple[Buffer, I8, str] | None:
+        """Bytes, offsets and format of rows. Times that the scanner skipped are converted only now."""
+        if not self._has_unread_times:
+            return None
+        header, buffers, schema, _ = self._decode
+        return _documents(header, with_times(header, buffers, schema))
 
     @property
     def refused(self) -> dict[int, EventError]:
@@ -188,3 +201,7 @@ class EventBatch:
             for name, entries in self.raw.attributes.items()
             if entries.texts is not None and (names is None or name in names)
         ]
+
+
+def _documents(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> tuple[Buffer, I8, str]:
+    return memoryview(buffers[1]).cast("B"), np.frombuffer(buffers[0], np.int64), header["format"]
