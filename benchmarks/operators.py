@@ -81,7 +81,7 @@ def compare(pair: Pair) -> str:
             taken.append(1e6 * (time.process_time() - started) / BATCH_EVENTS)
     ratios = [ours / base for ours, base in zip(*times, strict=True)]
     return (
-        f"{engines[0].publish(sample).counts.mean():.1f} matches per event, "
+        f"{engines[0].publish(sample).match_count / BATCH_EVENTS:.1f} matches per event, "
         f"{statistics.median(times[0]):.2f} us against {statistics.median(times[1]):.2f} us, "
         f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
     )

@@ -85,7 +85,8 @@ def _row(option: click.Option) -> str:
     text = option.help or ""
     if option.show_default and option.default is not None:
         text += f" Default: {option.default}."
-    return f"| {names} | {value} | {text.replace('|', chr(92) + '|')} |"
+    cells = (cell.replace("|", r"\|") for cell in (names, value, text))
+    return f"| {' | '.join(cells)} |"
 
 
 def render() -> str:
