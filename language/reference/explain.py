@@ -287,11 +287,14 @@ def explanation_to_json(explained: Explained) -> dict[str, Any]:
     """Return an explanation as a JSON-serialisable dict."""
     node: dict[str, Any] = {"holds": explained.holds, "misses": explained.misses}
     expression = explained.expression
-    if isinstance(expression, Atom):
+    if not isinstance(expression, Connective):
         node["predicate"] = format_text(expression)
         node["seen"] = {name: list(values) for name, values in explained.seen.items()}
         if explained.hint is not None:
             node["hint"] = explained.hint
+        if isinstance(expression, Quantified):
+            node["quantifier"] = "all" if expression.every else "any"
+            node["children"] = [explanation_to_json(element) for element in explained.children]
         return node
     node["connective"] = (
         "not" if isinstance(expression, Not) else "and" if isinstance(expression, And) else "or"

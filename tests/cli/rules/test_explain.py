@@ -20,6 +20,7 @@ from pubsub_cluster.language.reference.explain import (
     Explained,
     atom_line,
     explain,
+    explanation_to_json,
     miss_count,
     missed_predicates,
     nearest,
@@ -261,3 +262,12 @@ def test_an_id_needs_a_running_cluster_and_a_mistyped_expression_does_not(
         assert "no cluster is running" in result.stderr and "--rules PATH" in result.stderr
     result = call("n = = 3", "--event", event_file)
     assert result.exit_code == 1 and "cluster" not in result.stderr
+
+
+def test_json_names_computed_predicates_and_elements() -> None:
+    found = explained("n * 2 > 7 AND ALL items (n = 1)", {"n": 3, "items": [{"n": 1}, {"n": 2}]})
+    product, every = explanation_to_json(found)["children"]
+    assert product == {"holds": False, "misses": 1, "predicate": "n * 2 > 7", "seen": {"n": [3]}}
+    assert (every["predicate"], every["quantifier"]) == ("ALL items (n = 1)", "all")
+    assert [element["seen"] for element in every["children"]] == [{"n": [1]}, {"n": [2]}]
+    assert "  - ALL items  (holds for 1 of 2 elements)" in tree_lines(found)
