@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, Events, table_events
 from pubsub_cluster.pipeline.matching.plan import FileSlice
+from pubsub_cluster.readers.formats.tables import int96_types
 
 EVENTS_ENCODED_MAX = 1 << 16
 """Events encoded at a time; trades per-column call overhead against memory."""
@@ -76,7 +77,7 @@ class SliceReader:
             names = [
                 name for name in file.schema_arrow.names if name in self.columns or name == self.event_id
             ]
-            zoned = _int96_types(file)
+            zoned = int96_types(file)
             first_row = 0
             for group in range(file.num_row_groups):
                 rows = file.metadata.row_group(group).num_rows
@@ -122,26 +123,6 @@ def slices_of(tasks: Sequence[bytes], numbers: Iterable[pa.RecordBatch]) -> Iter
     for batch in numbers:
         for number in batch.column(0).to_pylist():
             yield from msgspec.msgpack.decode(tasks[number], type=list[FileSlice])
-
-
-def _int96_types(file: pq.ParquetFile) -> dict[str, pa.DataType]:
-    """Return the types of columns with INT96 timestamps, which are in UTC though pyarrow gives no zone."""
-    stored = [file.schema.column(at).physical_type for at in range(file.metadata.num_columns)]
-    if "INT96" not in stored:
-        return {}
-    leaves = iter(stored)
-
-    def zoned(kind: pa.DataType) -> pa.DataType:
-        kind = getattr(kind, "storage_type", kind)
-        if pa.types.is_struct(kind):
-            return pa.struct([field.with_type(zoned(field.type)) for field in kind])
-        if pa.types.is_map(kind):
-            return pa.map_(zoned(kind.key_type), zoned(kind.item_type))
-        if pa.types.is_nested(kind):
-            return pa.list_(zoned(kind.value_type))
-        return pa.timestamp("us", "UTC") if next(leaves) == "INT96" else kind
-
-    return {field.name: kind for field in file.schema_arrow if (kind := zoned(field.type)) != field.type}
 
 
 def _array(column: pa.ChunkedArray) -> pa.Array:

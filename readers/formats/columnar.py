@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import io
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import compress
 from typing import Any
 
 from pubsub_cluster.language.errors import EventError
@@ -29,15 +30,25 @@ def is_arrow(head: bytes) -> bool:
 
 def read_parquet(source: Source) -> Iterator[Block]:
     """Read Parquet, a few megabytes of rows at a time."""
-    with _arrow("Parquet"), source.stream.random_access() as file:
+    with _arrow("Parquet") as arrow, source.stream.random_access() as file:
         from pyarrow import parquet
 
-        opened = parquet.ParquetFile(file, buffer_size=CHUNK_SIZE_BYTES // 16, pre_buffer=False)
+        from pubsub_cluster.readers.formats.tables import int96_types
+
+        # In nanoseconds, the default, Spark's INT96 timestamps overflow after the year 2262.
+        opened = parquet.ParquetFile(
+            file, buffer_size=CHUNK_SIZE_BYTES // 16, pre_buffer=False, coerce_int96_timestamp_unit="us"
+        )
         groups = map(opened.metadata.row_group, range(opened.num_row_groups))
         row_bytes = max(
             (each.total_byte_size // each.num_rows for each in groups if each.num_rows), default=0
         )
-        yield from _blocks(source, opened.iter_batches(_rows_per_table(row_bytes), use_threads=False))
+        batches = opened.iter_batches(_rows_per_table(row_bytes), use_threads=False)
+        if zoned := int96_types(opened):
+            schema = arrow.schema([(one.name, zoned.get(one.name, one.type)) for one in opened.schema_arrow])
+            tables = (arrow.Table.from_batches([batch]).cast(schema) for batch in batches)
+            batches = (batch for table in tables for batch in table.to_batches())
+        yield from _blocks(source, batches)
 
 
 def read_arrow(source: Source) -> Iterator[Block]:
@@ -77,9 +88,25 @@ def _blocks(source: Source, batches: Iterable[Any]) -> Iterator[Block]:
         step = _rows_per_table(batch.get_total_buffer_size() // len(batch))
         for first in range(0, len(batch), step):
             table = event_table(batch.slice(first, step), source.path, source.options.schema)
-            numbers = range(number, number + len(table))
+            start, number = number, number + len(table)
+            table, numbers = _without_nan(source, table, range(start, number))
+            if not numbers:
+                continue
             if is_flat(table):
                 yield source.block(numbers, [], has_line_numbers=False, table=table)
             else:
                 yield source.block(numbers, table_lines(table), has_line_numbers=False)
-            number += len(table)
+
+
+def _without_nan(source: Source, table: Any, numbers: Sequence[int]) -> tuple[Any, Sequence[int]]:
+    """Refuse rows with NaN as the cluster does; in JSON it would pass as null."""
+    from pubsub_cluster.readers.formats.tables import nan_rows
+
+    if not (refused := nan_rows(table)):
+        return table, numbers
+    for at, name in sorted(refused.items()):
+        source.bad(
+            numbers[at], EventError(f"column {name!r} has NaN", remedy="Write missing values as null.")
+        )
+    kept = [at not in refused for at in range(len(table))]
+    return table.filter(kept), list(compress(numbers, kept))

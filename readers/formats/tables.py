@@ -28,7 +28,7 @@ _FLAT = (
 
 
 def event_table(batch: Any, path: str, schema: Schema | None = None) -> Any:
-    """Return a batch as a table, with NaN as null and a column for each ``name=value`` folder in `path`."""
+    """Return a batch as a table, with a column for each ``name=value`` folder in `path`."""
     names = batch.schema.names
     if len(set(names)) < len(names):
         raise EventError("two columns have the same name", seen=names, remedy="Rename one of them.")
@@ -38,6 +38,36 @@ def event_table(batch: Any, path: str, schema: Schema | None = None) -> Any:
         if name not in columns and (text := partition.values[name]) is not None:
             columns[name] = pa.repeat(partition_value(text, kind), len(batch))
     return pa.table(columns)
+
+
+def int96_types(file: Any) -> dict[str, pa.DataType]:
+    """Return the types of columns with INT96 timestamps, which are in UTC though pyarrow gives no zone."""
+    stored = [file.schema.column(at).physical_type for at in range(file.metadata.num_columns)]
+    if "INT96" not in stored:
+        return {}
+    leaves = iter(stored)
+
+    def zoned(kind: pa.DataType) -> pa.DataType:
+        kind = getattr(kind, "storage_type", kind)
+        if pa.types.is_struct(kind):
+            return pa.struct([field.with_type(zoned(field.type)) for field in kind])
+        if pa.types.is_map(kind):
+            return pa.map_(zoned(kind.key_type), zoned(kind.item_type))
+        if pa.types.is_nested(kind):
+            return pa.list_(zoned(kind.value_type))
+        return pa.timestamp("us", "UTC") if next(leaves) == "INT96" else kind
+
+    return {field.name: kind for field in file.schema_arrow if (kind := zoned(field.type)) != field.type}
+
+
+def nan_rows(table: Any) -> dict[int, str]:
+    """Return the rows that have NaN at any depth, each with its first such column."""
+    rows: dict[int, str] = {}
+    for name, column in zip(table.schema.names, table.columns, strict=True):
+        if any(map(_may_have_nan, column.chunks)):
+            values = (value for chunk in column.chunks for value in json_values(chunk))
+            rows = {at: name for at, value in enumerate(values) if _has_nan(value)} | rows
+    return rows
 
 
 def is_flat(table: Any) -> bool:
@@ -55,6 +85,22 @@ def table_lines(table: Any) -> list[bytes]:
     ]
 
 
+def _may_have_nan(array: Any) -> bool:
+    """Search the buffers, which for a slice also hold other rows."""
+    if pa.types.is_struct(array.type):
+        return any(map(_may_have_nan, array.flatten()))
+    for inner in ("values", "dictionary"):
+        if hasattr(array, inner):
+            return _may_have_nan(getattr(array, inner))
+    return bool(pa.types.is_floating(array.type) and pc.is_nan(array).true_count)
+
+
+def _has_nan(value: Any) -> bool:
+    if isinstance(value, dict | list):
+        return any(map(_has_nan, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, float) and math.isnan(value)
+
+
 def _column(array: Any) -> Any:
     if pa.types.is_dictionary(array.type):
         array = _column(array.dictionary).take(array.indices)
@@ -62,9 +108,7 @@ def _column(array: Any) -> Any:
     if pa.types.is_null(kind) or str(kind) == "string_view":
         return array.cast(pa.large_string())
     if pa.types.is_floating(kind):
-        array = array.cast(pa.float64())
-        is_nan = pc.is_nan(array)
-        return pc.if_else(is_nan, None, array) if is_nan.true_count else array
+        return array.cast(pa.float64())
     if pa.types.is_timestamp(kind):
         if kind.unit == "ns":
             array = pc.floor_temporal(array.cast(pa.timestamp("ns")), unit="microsecond")

@@ -106,7 +106,7 @@ def test_event_files(name: str) -> None:
 )
 def test_tables_match_like_rows(domains: dict[str, str]) -> None:
     columns = {"at": [datetime(2026, 1, 2, tzinfo=UTC)], "day": [date(2026, 1, 2)], "none": [None], "n": [1]}
-    Path("events").write_bytes(written(pa.table({**columns, "x": [float("inf")], "y": [float("nan")]})))
+    Path("events").write_bytes(written(pa.table({**columns, "x": [float("inf")], "y": [None]})))
     engine = Engine(Schema.from_json({"attributes": [{"name": k, "domain": v} for k, v in domains.items()]}))
     engine.subscribe("at = '2026-01-02T00:00:00Z' AND day = '2026-01-02' AND x > 1e308 AND NOT EXISTS y")
     batches = [*read_batches("events"), list(read_events("events"))]

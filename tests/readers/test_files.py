@@ -7,6 +7,7 @@ import gzip
 import io
 import json
 import lzma
+import math
 import os
 import sys
 from datetime import UTC, date, datetime
@@ -129,7 +130,7 @@ def test_an_event_after_a_detected_wrapper_is_reported() -> None:
 
 def test_parquet_values_and_partitions() -> None:
     columns = {
-        "nan": [float("nan")],
+        "null": [None],
         "at": [datetime(2026, 1, 2, tzinfo=UTC)],
         "day": [date(2026, 1, 2)],
         "money": [Decimal("1.50")],
@@ -147,6 +148,28 @@ def test_parquet_values_and_partitions() -> None:
             "city": "New York",
         }
     ]
+
+
+@pytest.mark.parametrize(
+    "column",
+    [
+        pa.array([1.0, math.nan, None]),
+        pa.array([[{"y": 1.0}], [{"y": 2.0}, {"y": math.nan}], None]),
+        pa.array([[], [("k", math.nan)], None], pa.map_(pa.string(), pa.float32())),
+    ],
+)
+def test_nan_refuses_its_row(column: pa.Array) -> None:
+    read = Read(written(pa.table({"n": [1, 2, 3], "x": column, "again": column})))
+    assert read.numbers == [event["n"] for event in read.events] == [1, 3]
+    assert [bad.line for bad in read.bad] == [2] and "'x' has NaN" in read.errors
+
+
+def test_timestamps_as_spark_writes_them() -> None:
+    file, end = io.BytesIO(), datetime(9999, 12, 31, tzinfo=UTC)
+    table = pa.table({"at": [end], "inner": [{"at": end}]})
+    parquet.write_table(table, file, use_deprecated_int96_timestamps=True, store_schema=False)
+    expected = {"at": "9999-12-31T00:00:00Z"}
+    assert Read(file.getvalue()).events == [{**expected, "inner": expected}]
 
 
 def test_only_columnar_formats_need_pyarrow(monkeypatch: pytest.MonkeyPatch) -> None:
