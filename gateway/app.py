@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
+from typing import Any, get_origin
 
 from fastapi import Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
@@ -71,11 +71,18 @@ def create_app(data_dir: Path) -> FastAPI:
 
 
 async def _check_query(request: Request) -> None:
-    """Refuse unknown parameters: ignoring a misspelt ``durable`` would lose notifications."""
+    """Refuse unknown and repeated parameters: ignoring a second ``owner`` would lose notifications."""
     if request.scope["query_string"] and request.scope["path"].startswith("/v1/"):
-        known = [parameter.alias for parameter in request.scope["route"].dependant.query_params]
+        parameters = request.scope["route"].dependant.query_params
+        known = [parameter.alias for parameter in parameters]
         if unknown := sorted(request.query_params.keys() - known):
             raise CallerError("unknown query parameters", seen=unknown, limit=known or "none")
+        for parameter in parameters:
+            values = request.query_params.getlist(parameter.alias)
+            if len(values) > 1 and get_origin(parameter.field_info.annotation) is not list:
+                raise CallerError(
+                    f"`{parameter.alias}` takes one value", seen=values, remedy="Make a request for each."
+                )
 
 
 async def _index() -> FileResponse:

@@ -80,13 +80,16 @@ class LoadReport:
     refused: int = 0
     errors: list[dict[str, Any]] = field(default_factory=list)
     warnings: list[dict[str, Any]] = field(default_factory=list)
+    assigned: list[dict[str, Any]] = field(default_factory=list)
 
     def skip(self, reason: str) -> None:
         """Note an exported rule that is left out."""
         if len(self.warnings) < REPORTED_MAX:
             self.warnings.append({"code": "skipped", "message": reason})
 
-    def add(self, index: int, result: Subscription | PubSubError, existed: bool = False) -> None:
+    def add(
+        self, index: int, result: Subscription | PubSubError, existed: bool = False, *, had_id: bool = True
+    ) -> None:
         """Count one item."""
         if isinstance(result, PubSubError):
             self.refused += 1
@@ -95,6 +98,8 @@ class LoadReport:
             return
         self.loaded += 1
         self.replaced += existed
+        if not had_id and len(self.assigned) < REPORTED_MAX:
+            self.assigned.append({"index": index, "id": result.id})
         for warning in findings_to_json(result.warnings[: REPORTED_MAX - len(self.warnings)]):
             self.warnings.append({**warning, "index": index, "id": result.id})
 
@@ -110,7 +115,7 @@ async def load_body(
     size_bytes_max = (await client.hello())["limits"]["batch_size_bytes_max"]
     documents = enumerate(_documents(body))
     while part := list(islice(documents, ITEMS_PER_REQUEST)):
-        items, replaceable = {}, set()
+        items, had_id, replaceable = {}, {}, set()
         for index, document in part:
             try:
                 check_limit(
@@ -122,14 +127,15 @@ async def load_body(
                 continue
             if item is None:
                 continue
-            if seed is not None and item.get("id") is None:
+            had_id[index] = item.get("id") is not None
+            if seed is not None and not had_id[index]:
                 item["id"] = "s-" + hashlib.sha256(f"{seed}/{index}/".encode() + document).hexdigest()[:24]
                 replaceable.add(item["id"])
             elif replace and isinstance(item.get("id"), str):
                 replaceable.add(item["id"])
             items[index] = item
         for index, outcome in zip(items, await store(client, list(items.values()), replaceable), strict=True):
-            report.add(index, *outcome)
+            report.add(index, *outcome, had_id=had_id[index])
         await asyncio.sleep(0)  # a part without valid items has not yielded to other requests
     report.errors.sort(key=lambda error: error["index"])
     if report.errors and not report.loaded:

@@ -76,11 +76,12 @@ class Refusal(Problem):
 
 
 class Loaded(BaseModel):
-    """The result of a bulk load. The first 1,000 errors and warnings are listed."""
+    """The result of a bulk load. The first 1,000 errors, warnings and assigned ids are listed."""
 
     loaded: int
     replaced: int
     refused: int
+    assigned: list[dict[str, Any]] = Field(description="`index` and new `id` of items that had none.")
     errors: list[Refusal]
     warnings: list[Finding]
 

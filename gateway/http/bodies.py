@@ -68,6 +68,9 @@ class Exchange:
             raise CallerError(
                 "unsupported Content-Encoding", seen=encoding, remedy="Send it uncompressed.", status=415
             )
+        if request.headers.get("content-type", "").lower().startswith("multipart/"):
+            remedy = "Send the file as the body: curl --data-binary @FILE."
+            raise CallerError("form uploads are not supported", remedy=remedy, status=415)
         _check_size(int(request.headers.get("content-length", 0)), size_bytes_max)
         pieces: list[bytes] = []
         size_bytes = 0

@@ -10,6 +10,8 @@ import asyncio
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
+from pubsub_cluster.gateway.http.responses import URL_REMEDY
+
 CONNECTIONS_MAX = 2_048
 IDLE_S_MAX = 75  # above the 60 s after which many proxies drop an idle connection
 STALL_S_MAX = 60.0
@@ -43,6 +45,10 @@ class LimitedProtocol(H11Protocol):
         self._idle_timer.cancel()
         self._idle_timer = self.loop.call_later(IDLE_S_MAX, self._drop_if_idle)
         super().on_response_complete()
+
+    def send_400_response(self, msg: str) -> None:
+        """Name the usual cause of a request that cannot be parsed: curl does not escape a query."""
+        super().send_400_response(f"{msg} {URL_REMEDY}\n")
 
     def pause_writing(self) -> None:
         """Start the wait for the reader."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import time
 from functools import partial
+from urllib.parse import unquote_to_bytes
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -16,8 +17,8 @@ from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.bodies import BodyBudget, Exchange
 from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.idempotency import ResponseCache
-from pubsub_cluster.gateway.http.responses import problem_response
-from pubsub_cluster.language.errors import AuthenticationError, ClusterError, PubSubError
+from pubsub_cluster.gateway.http.responses import URL_REMEDY, problem_response
+from pubsub_cluster.language.errors import AuthenticationError, CallerError, ClusterError, PubSubError
 
 OPEN_PATHS = frozenset({"/", "/favicon.ico", "/healthz", "/readyz", "/v1/login"})  # login checks its code
 STATIC_PATH = "/static"
@@ -74,6 +75,7 @@ class GatewayMiddleware:
                     await problem_response(_reportable(error))(scope, receive, respond)
 
     async def _serve(self, request: Request, exchange: Exchange, send: Send) -> None:
+        _check_url(request.scope["raw_path"] + b"?" + request.scope["query_string"])
         path = request.scope["path"]
         if path in OPEN_PATHS or path.startswith(f"{STATIC_PATH}/"):
             await self._route(request, await exchange.read(request, OPEN_BODY_BYTES_MAX), send)
@@ -102,6 +104,14 @@ class GatewayMiddleware:
         headers = [header for header in request.scope["headers"] if header[0] != b"content-type"]
         request.scope["headers"] = [*headers, (b"content-type", b"application/json")]
         await self._app(request.scope, receive, send)
+
+
+def _check_url(url: bytes) -> None:
+    """Refuse invalid UTF-8, which the server decodes as U+FFFD, so that different ids would become one."""
+    try:
+        unquote_to_bytes(url).decode()
+    except UnicodeDecodeError:
+        raise CallerError("the URL is not valid UTF-8", remedy=URL_REMEDY, status=400) from None
 
 
 def _bearer_token(request: Request) -> str:

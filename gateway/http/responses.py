@@ -25,6 +25,7 @@ STATUS_BY_CODE = {
     "busy": 429,
     "no_reply": 504,
 }
+URL_REMEDY = "Percent-encode spaces and non-ASCII characters in the URL as UTF-8, as in caf%C3%A9."
 SIZE_LIMITS = ("body_size_bytes_max", "batch_size_bytes_max", "events_per_batch_max")
 
 

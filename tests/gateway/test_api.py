@@ -6,6 +6,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 from itertools import islice
 from pathlib import Path
@@ -72,6 +73,38 @@ def test_create_replace_and_delete(http: httpx.Client, id: str) -> None:
     assert publish(http, 4, 5).json()["matches"] == [[], [id]]
     assert http.delete(path).status_code == 204
     assert problem(http.get(path)) == problem(http.delete(path)) == (404, "unknown_id")
+
+
+def test_urls_that_are_not_utf8(http: httpx.Client) -> None:
+    assert problem(http.put("/v1/subscriptions/caf%E9", json={"expr": "n = 1"}))[0] == 400
+    assert problem(http.post("/v1/subscriptions?owner=jos%E9", content="n = 1"))[0] == 400
+
+
+def test_an_unescaped_accent_gets_a_remedy(http: httpx.Client) -> None:
+    with socket.create_connection((http.base_url.host, http.base_url.port), timeout=60) as connection:
+        connection.sendall("GET /v1/notifications?owner=josé HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+        with connection.makefile("rb") as reply:
+            assert b"Percent-encode" in reply.read()
+
+
+def test_only_list_parameters_may_be_repeated(http: httpx.Client) -> None:
+    assert problem(http.post("/v1/subscriptions?owner=ann&owner=bob", content="n = 1"))[0] == 422
+    assert http.get("/v1/stats/owner?name=ann&name=bob").status_code == 200
+
+
+def test_a_form_upload_is_not_read_as_lines(http: httpx.Client) -> None:
+    assert problem(http.post("/v1/events", files={"file": b'{"n": 1}'}))[0] == 415
+
+
+def test_probes_answer_head(http: httpx.Client) -> None:
+    assert [http.head(path).status_code for path in ("/healthz", "/readyz")] == [200, 200]
+
+
+@pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "k"}])
+def test_a_load_reports_the_ids_it_assigns(http: httpx.Client, headers: dict[str, str]) -> None:
+    items = [{"id": "mine", "expr": "n = 0"}, {"expr": "n >"}, {"expr": "n = 2"}]
+    report = http.post("/v1/subscriptions", json=items, headers=headers).json()
+    assert report["assigned"] == [{"index": 2, "id": publish(http, 2).json()["matches"][0][0]}]
 
 
 def test_load_and_list_in_pages(http: httpx.Client) -> None:
