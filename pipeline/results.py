@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -67,7 +67,7 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     spark = result.sparkSession
     check_output(output, output_kinds.MATCHES, inputs_of(result), spark)
     seen = Observation()
-    with _replacing(absolute(output), locate_table(output, spark)) as target:
+    with _replacing(absolute(output), locate_table(output, spark), result) as target:
         writer = with_outcome(result.observe(seen, *_totals())).write.partitionBy("outcome").mode("overwrite")
         # Override the session's mode so that stale partitions are removed too.
         writer.option("partitionOverwriteMode", "static").parquet(target)
@@ -89,11 +89,15 @@ def with_outcome(result: DataFrame) -> DataFrame:
 
 
 @contextmanager
-def _replacing(output: str, folder: Location) -> Iterator[str]:
+def _replacing(output: str, folder: Location, result: DataFrame) -> Iterator[str]:
     """Yield where to write. Spark deletes a table before it runs the job, so a replacement is staged."""
-    earlier = [] if isinstance(folder, ConnectPath) else names_in(folder)
+    earlier = names_in(folder)
     if not earlier:
         yield output
+        return
+    if isinstance(folder, ConnectPath):  # it cannot move files, so the rows are staged in Spark's cache
+        with _computed(result):
+            yield output
         return
     staging = folder / f".spark-staging-{uuid.uuid4()}"
     try:
@@ -114,6 +118,15 @@ def _replacing(output: str, folder: Location) -> Iterator[str]:
     for name in reversed(written):
         move(staging / name, folder / name)
     remove(staging)
+
+
+@contextmanager
+def _computed(result: DataFrame) -> Iterator[None]:
+    with ExitStack() as cleanup:
+        if not result.is_cached:
+            cleanup.callback(result.persist().unpersist)
+        result.count()
+        yield
 
 
 def _totals() -> list[Column]:

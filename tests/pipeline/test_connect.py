@@ -73,6 +73,27 @@ def test_a_remote_session_does_what_a_local_one_does(
     assert matched(tmp_path / "streamed" / "batch_id=0" / "outcome=match") == MATCHED
 
 
+def test_a_failed_job_keeps_the_earlier_result_at_a_uri(connect_url: str, tmp_path: Path) -> None:
+    script = f"""
+import pytest
+from pyspark.sql import Observation, SparkSession, functions as F
+from pubsub_cluster.pipeline.results import write_result
+
+spark, output = SparkSession.builder.getOrCreate(), "viewfs://kept/mount/out"
+spark.conf.set("fs.viewfs.mounttable.kept.link./mount", "{tmp_path.as_uri()}")
+result = spark.range(1).selectExpr("id event_id", "'old' id", "string(null) reject")
+write_result(result, output)
+seen = Observation()  # as in a replayed micro-batch
+write_result(result.withColumn("id", F.lit("new")).observe(seen, F.count("id").alias("n")), output)
+assert seen.get["n"] == 1
+with pytest.raises(Exception, match="outage"):
+    write_result(result.withColumn("id", F.raise_error("outage").cast("string")), output)
+"""
+    environment = {**os.environ, "SPARK_REMOTE": connect_url}
+    subprocess.run([sys.executable, "-c", script], env=environment, timeout=TIMEOUT_S, check=True)
+    assert matched(tmp_path / "out") == [(0, "new")]
+
+
 @pytest.mark.spark
 @pytest.mark.slow
 def test_a_command_may_be_submitted(tmp_path: Path) -> None:
