@@ -24,6 +24,7 @@ from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.flattening import check_structure
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan
 from pubsub_cluster.pipeline.matching.task import (
@@ -180,6 +181,7 @@ def match_input(
 ) -> DataFrame:
     """Match an input that was made for the `needs_of` a generation; see `match_events` and `MatchOptions`."""
     events.check_columns()
+    check_structure(events.columns or [], generation)
     answer = MatchOptions(_now_us(at_us), ids, owners, tally)
     work = partial(match_batches, id_type=to_arrow_type(events.id_type), answer=answer)
     result_type = _result_type(events.id_type, answer, generation)

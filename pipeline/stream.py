@@ -49,6 +49,7 @@ from pubsub_cluster.pipeline.streaming.records import (
     write_batch,
 )
 from pubsub_cluster.pipeline.streaming.sinks import Sink, open_sink
+from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 QueryFailed = StreamingQueryException
@@ -96,9 +97,9 @@ def match_stream(
     kafka_options : mapping of str to str, optional
         For a Kafka output: the connector's options that start with ``kafka.``.
     **options : object
-        As for `match_events`, and `drop` as for `match_files`. `at_us` defaults to the start of each
-        micro-batch. Handles change from one build to the next, so the result has the column ``id``, or with
-        ``ids=False`` the column ``generation``.
+        As for `match_events`, and `drop` and `csv` as for `match_files`. `at_us` defaults to the start of
+        each micro-batch. Handles change from one build to the next, so the result has the column ``id``, or
+        with ``ids=False`` the column ``generation``.
 
     Returns
     -------
@@ -128,7 +129,7 @@ def match_stream(
     elif isinstance(files, WatchedFolder):
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
-        elif not query_id(locate_table(checkpoint, spark)) and (existing := files.existing(spark)):
+        elif not query_id(locate_table(checkpoint, spark)) and (existing := files.existing(spark)).files:
             sampled_input(spark, existing, needs).check_columns()
     writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
@@ -168,7 +169,7 @@ def arriving_files(
     Raises
     ------
     CallerError
-        The folder does not exist.
+        The folder does not exist, or has only files of another format.
     """
     watched = WatchedFolder(absolute(folder), "ndjson" if kind == "json" else kind)
     if watched.format not in FILE_NAMES:
@@ -176,7 +177,7 @@ def arriving_files(
     if not event_id:
         raise CallerError("a stream cannot number the events in files", remedy="Name their id column.")
     existing = watched.existing(session)
-    if existing is not None and existing.format in TABLE_FORMATS:
+    if existing.format in TABLE_FORMATS:
         require_connector(session, existing.format, "its package for Spark {version}")
         limit: dict[str, Any] = {} if files_max is None else {"maxFilesPerTrigger": files_max}
         table = session.readStream.load(watched.path, existing.format, **limit)
@@ -185,6 +186,9 @@ def arriving_files(
         ids = F.get_json_object(JSON_COLUMN, f"$['{event_id}']").alias(event_id)
         documents = watched.documents(session, files_max).select(ids, JSON_COLUMN)
         return with_inputs(documents, [watched.path]), {"event_id": event_id, "json": JSON_COLUMN}
+    watched = watched._replace(notes=watched.check_names(existing))
+    for text in watched.notes:
+        log.warning("%s", text)
     paths = watched.stream(session, files_max)
     return with_inputs(paths, [watched.path]), {"event_id": event_id, "files": watched}
 
@@ -205,6 +209,7 @@ class _BatchMatcher:
     room_bytes: int | None = None
     tasks: int | None = None
     drop: Collection[str] = ()
+    csv: ReadOptions | None = None
 
     def needs(self, generation: LayoutGeneration, id_kind: str | None = None) -> Needs:
         return needs_of(generation, self.event_id, self.drop, id_kind)
@@ -239,5 +244,7 @@ class _BatchMatcher:
         spark, listing = batch.sparkSession, self.files.arrived(batch)
         needs = self.needs(generation, self.files.id_kind(spark, listing, self.needs(generation), checkpoint))
         return skipping_bad_files(
-            listing, lambda good: write(listed_input(spark, good, needs, tasks=self.tasks)), may_skip_all=True
+            listing,
+            lambda good: write(listed_input(spark, good, needs, tasks=self.tasks, csv=self.csv)),
+            may_skip_all=True,
         )

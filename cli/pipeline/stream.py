@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import (
     PathOrUri,
@@ -33,6 +34,7 @@ from pubsub_cluster.pipeline.streaming.ownership import check_stream_outputs
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.streaming.records import BatchRecord, FinishedBatches
+    from pubsub_cluster.readers.options import ReadOptions
 
 POLL_S = 0.2
 
@@ -69,6 +71,7 @@ POLL_S = 0.2
 @click.option(
     "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
 )
+@csv_options
 @cores_option
 @json_option
 @click.pass_context
@@ -88,6 +91,7 @@ def stream(
     every_s: float,
     once: bool,
     drop: tuple[str, ...],
+    read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
 ) -> None:
@@ -111,6 +115,7 @@ def stream(
     if is_kafka(events) and files_max is not None:
         raise click.UsageError("--files is for folders; use --kafka-option maxOffsetsPerTrigger=N")
     check_stream_outputs(output, checkpoint, [events, layout_dir])
+    logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.stream import arriving_files, match_stream
@@ -130,10 +135,12 @@ def stream(
                 event_id=event_id,
                 files_max=files_max,
             )
-        options |= {"ids": ids, "owners": owners, "once": once, "drop": drop}
+        options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options}
         options |= {"output_format": output_format, "kafka_options": kafka_options}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
         query = match_stream(arriving, layout_dir, output, checkpoint, **options)
+    for text in options["files"].notes if "files" in options else ():
+        note(printable(f"Note: {text}"))
     if not once:
         note(f"Watching {events}; press Ctrl-C to stop.")
     try:
@@ -169,7 +176,6 @@ def _follow(
     from pubsub_cluster.pipeline.stream import QueryFailed
 
     logging.getLogger("py4j").addHandler(logging.NullHandler())  # it would print the traceback as well
-    logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     batches, has_rejects = 0, False
     ended = False
     noted: tuple[str, ...] = ()

@@ -147,9 +147,14 @@ def literal(path: str) -> str:
     return _GLOB.sub(r"\\\g<0>", path)
 
 
+def named_formats(files: Iterable[str]) -> dict[str, str]:
+    """Return the formats that the extensions indicate, each with one of its files."""
+    return {form: file for file in files if (form := _SUFFIXES.get(_suffix(file)))}
+
+
 def format_of(files: Iterable[str]) -> str:
     """Return the format that file names indicate; Parquet if none does, as for Hive's ``000000_0``."""
-    examples = {form: file for file in files if (form := _SUFFIXES.get(_suffix(file)))}
+    examples = named_formats(files)
     forms = examples.keys() & {"parquet", "orc"} or set(examples) or {"parquet"}
     if len(forms) > 1:
         raise CallerError(

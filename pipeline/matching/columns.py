@@ -20,6 +20,7 @@ from pubsub_cluster.pipeline.io.batches import by_file
 from pubsub_cluster.pipeline.io.positions import FILE, column_named, data_columns
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.events import ID, Events, table_events
+from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.needs import TableColumn
 
 ID_COLUMN = "event_id"
@@ -58,7 +59,8 @@ def columns_of(events: DataFrame) -> list[TableColumn]:
         leaves = list(_leaves(name, kind))
         label = "long" if isinstance(kind, T.IntegralType) else kind.typeName()
         has_floats = any(leaf in ("float", "double") for _, leaf in leaves)
-        columns.append(TableColumn(name, label, tuple(path for path, _ in leaves), has_floats))
+        lost = tuple(events.schema[name].metadata.get(LOST_KEY, ()))
+        columns.append(TableColumn(name, label, tuple(path for path, _ in leaves), has_floats, lost))
     return columns
 
 

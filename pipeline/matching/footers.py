@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import posixpath
 import re
@@ -15,6 +16,7 @@ from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader
 from pubsub_cluster.pipeline.matching.events import BatchReader
+from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.line_slices import LineSliceReader
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import FileSlice
@@ -28,6 +30,7 @@ from pubsub_cluster.pipeline.matching.slices import (
 from pubsub_cluster.readers.partitions import partition_types, partition_value
 
 _SPARK_KEY = b"org.apache.spark."
+_SCHEMA_KEY = _SPARK_KEY + b"sql.parquet.row.metadata"
 _READ_DIFFERENTLY = ("binary", "large_binary", "duration", "extension")
 """Types whose meaning depends on Spark's settings or on metadata that only Arrow reads."""
 
@@ -84,16 +87,15 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
             bad.append(BadFile(path, str(error)))
             continue
         previous = schema, metadata
-        columns |= dict.fromkeys(map(_described, schema))
+        lost = _lost(metadata.get(_SCHEMA_KEY, b""))
+        columns |= dict.fromkeys(_described(one)._replace(lost=lost.get(one.name, ())) for one in schema)
     if needs.id_kind is None:
         listing.without(bad).check_readable()
     return Footers(sizes, list(columns), types)
 
 
 def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Needs) -> str:
-    if re.search(
-        rb'ype":"(variant|interval|udt)', metadata.get(_SPARK_KEY + b"sql.parquet.row.metadata", b"")
-    ):
+    if re.search(rb'ype":"(variant|interval|udt)', metadata.get(_SCHEMA_KEY, b"")):
         return "a VARIANT, interval or user-defined column"
     kept = [field for field in file.schema_arrow if needs.keeps(_described(field))]
     leaves = [kind for field in kept for _, kind in _leaves(field.name, field.type)]
@@ -103,6 +105,11 @@ def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Need
         return "dates in Spark's legacy calendar"
     unlike = (kind for kind in leaves if str(kind).startswith(_READ_DIFFERENTLY))
     return next((f"a column of type {kind}" for kind in unlike), "")
+
+
+def _lost(spark_schema: bytes) -> dict[str, tuple[str, ...]]:
+    fields = json.loads(spark_schema)["fields"] if LOST_KEY.encode() in spark_schema else []
+    return {field["name"]: tuple(field["metadata"].get(LOST_KEY, ())) for field in fields}
 
 
 def _described(field: pa.Field) -> TableColumn:

@@ -22,12 +22,15 @@ class TableColumn(NamedTuple):
     paths : tuple of str
         The attributes that it can hold. One that ends in a dot stands for anything below it, as in a map.
     has_floats : bool
+    lost : tuple of str
+        What `prepare events` has flattened away (`pipeline.matching.flattening`).
     """
 
     name: str
     kind: str
     paths: tuple[str, ...]
     has_floats: bool
+    lost: tuple[str, ...] = ()
 
 
 class Needs:

@@ -7,6 +7,7 @@ table has a list of values per attribute.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import accumulate
 from typing import Any
 
 import msgspec
@@ -23,6 +24,7 @@ from pubsub_cluster.language.values import nearest_float
 from pubsub_cluster.pipeline.io.frames import LINE
 from pubsub_cluster.pipeline.io.positions import HELPER_PREFIX
 from pubsub_cluster.pipeline.matching.columns import ColumnPacking, unpack_columns
+from pubsub_cluster.pipeline.matching.flattening import losses_of
 from pubsub_cluster.pipeline.prepare.tables import PLACE, PROBLEMS, REJECTED, VALUE_SHOWN_MAX
 from pubsub_cluster.protocol.batch.arrow_values import json_values
 
@@ -33,10 +35,17 @@ TYPES = {
 }  # fmt: skip
 LEFT_OUT = HELPER_PREFIX + "left_out"
 """Column with the undeclared attributes that a task has not met before."""
+LOST = HELPER_PREFIX + "lost"
+"""Column with the pairs of an attribute and a loss (`losses_of`) that a task has met so far."""
 
 _PROBLEM_NAMES = ("column", "reason", "value")
 _PROBLEM = pa.struct([(name, pa.string()) for name in _PROBLEM_NAMES])
-_VERDICT = [(REJECTED, pa.bool_()), (PROBLEMS, pa.list_(_PROBLEM)), (LEFT_OUT, pa.list_(pa.string()))]
+_VERDICT = [
+    (REJECTED, pa.bool_()),
+    (PROBLEMS, pa.list_(_PROBLEM)),
+    (LEFT_OUT, pa.list_(pa.string())),
+    (LOST, pa.list_(pa.list_(pa.string()))),
+]
 _LEFT_OUT_MAX = 1_000
 
 Problem = tuple[str | None, str, str]
@@ -68,6 +77,11 @@ class LineReader:
         self._plain = EventReader(limits=limits)
         self._validator = EventReader(schema, limits)
         self._left_out: dict[str, None] = {}
+        self._losses: set[tuple[str, str]] = set()
+        self._below: dict[str, list[str]] = {}  # the attributes at or below each path of the input
+        for old, new in ({name: name for name in schema.names} | self._mapping).items():
+            for path in accumulate(old.split("."), "{}.{}".format):
+                self._below.setdefault(path, []).append(new)
 
     def read(
         self, line: bytes, columns: dict[str, Any] | None = None
@@ -105,6 +119,11 @@ class LineReader:
         if not problems and self._id_name not in found:
             missing = [old for old, new in self._mapping.items() if new == self._id_name]
             problems = [(old, f"the event has no id in {old!r}", _shown_line(line)) for old in missing]
+        if not problems:
+            cells = {name: value for name, value in (columns or {}).items() if value is not None}
+            for name, value in (event | cells).items():
+                if name in self._below and not isinstance(value, str | int | float):
+                    self._losses.update(one for one in losses_of(value, name) if one[1] in self._below)
         return ({} if problems else found), problems
 
     def _value(self, attribute: Attribute, value: Any) -> Any:
@@ -136,7 +155,9 @@ class LineReader:
         kept = [at for at, line in enumerate(lines) if line.strip()]
         known = len(self._left_out)
         read = [self.read(lines[at].strip(), {name: one[at] for name, one in given.items()}) for at in kept]
+        lost = [[name, loss] for loss, path in self._losses for name in self._below[path]]
         columns: dict[str, list[Any]] = {
+            LOST: [None if at else lost for at in range(len(read))],
             REJECTED: [bool(problems) for _, problems in read],
             PROBLEMS: [problems for _, problems in read],
             LEFT_OUT: [None if at else list(self._left_out)[known:] for at in range(len(read))],

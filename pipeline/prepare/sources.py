@@ -20,9 +20,10 @@ from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns
+from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.prepare.csv_table import STAND_IN_SEPARATOR, CsvTable
-from pubsub_cluster.pipeline.prepare.lines import LEFT_OUT, LineReader, validate_batches
+from pubsub_cluster.pipeline.prepare.lines import LEFT_OUT, LOST, LineReader, validate_batches
 from pubsub_cluster.pipeline.prepare.tables import (
     EVENT_ID,
     PLACE,
@@ -141,7 +142,12 @@ class InputValidator(NamedTuple):
         rows = union_of(parts).persist(StorageLevel.DISK_ONLY)
         self.cleanup.callback(rows.unpersist)
         names = list(dict.fromkeys([EVENT_ID, *self.schema.names]))
-        longest = rows.agg(*(F.max(F.size(column_named(name))) for name in names)).collect()[0]
+        all_losses = F.array_distinct(F.flatten(F.collect_set(LOST)))
+        totals = rows.agg(all_losses, *(F.max(F.size(column_named(name))) for name in names))
+        losses, *longest = totals.collect()[0]
+        metadata: dict[str, dict[str, list[str]]] = {name: {} for name in names}
+        for name, loss in sorted(losses):
+            metadata.setdefault(name, {}).setdefault(LOST_KEY, []).append(loss)
         sizes = {name: max(size or 0, 0) for name, size in zip(names, longest, strict=True)}
         values = {
             name: column_named(name) if size > 1 else column_named(name)[0] for name, size in sizes.items()
@@ -154,7 +160,9 @@ class InputValidator(NamedTuple):
         helpers = [name for name in (*PLACE, REJECTED, PROBLEMS) if name in rows.columns]
         unused = rows.select(F.explode(LEFT_OUT)).distinct().limit(LEFT_OUT_NAMES_MAX).collect()
         return ValidatedInput(
-            rows.select(*helpers, *(value.alias(name) for name, value in values.items())),
+            rows.select(
+                *helpers, *(value.alias(name, metadata=metadata[name]) for name, value in values.items())
+            ),
             _positions(frames),
             listing,
             sorted({row[0] for row in unused} | {column.name for column in columns} - kept),

@@ -24,10 +24,10 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.io.batches import by_file
 from pubsub_cluster.pipeline.io.listing import (
     NO_FILES,
-    TABLE_FORMATS,
     Listing,
     list_input,
     listing_of,
+    named_formats,
     skipping_bad_files,
 )
 from pubsub_cluster.pipeline.io.positions import FILE
@@ -53,26 +53,41 @@ FILE_NAMES = {
 
 
 class WatchedFolder(NamedTuple):
-    """A folder or glob pattern, and the format of its files."""
+    """A folder or glob pattern, the format of its files, and notes about those at the start."""
 
     path: str
     format: str
+    notes: tuple[str, ...] = ()
 
-    def existing(self, spark: SparkSession) -> Listing | None:
-        """Return the stream's files so far, or None; raises `CallerError` if the folder is missing."""
+    def existing(self, spark: SparkSession) -> Listing:
+        """Return the stream's files so far; raises `CallerError` if the folder is missing."""
         try:
             listing = list_input(spark, [self.path], self.format)
         except CallerError as error:
             if error.condition != NO_FILES:
                 raise
-            return None
+            return Listing(self.format, (), {})
         names = FILE_NAMES[self.format].strip("{}").split(",")
         files = {
             file: partition
             for file, partition in listing.files.items()
             if any(fnmatchcase(posixpath.basename(file), name) for name in names)
         }
-        return listing._replace(files=files) if files or listing.format in TABLE_FORMATS else None
+        ignored = sorted({*listing.ignored, *listing.files} - files.keys())
+        return listing._replace(files=files, ignored=tuple(ignored))
+
+    def check_names(self, existing: Listing) -> tuple[str, ...]:
+        """Name the files that the stream leaves out; raise `CallerError` if all have another format."""
+        if FILE_NAMES[self.format] == "*":
+            return ()
+        if not existing.files and (others := named_formats(existing.ignored)):
+            form, file = min(others.items())
+            raise CallerError(
+                f"the folder has no {self.format} files, but {form} files",
+                seen=file,
+                remedy="Name their format with --format.",
+            )
+        return tuple(existing.notes)
 
     def stream(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the files' paths."""
@@ -112,7 +127,7 @@ class WatchedFolder(NamedTuple):
         with contextlib.suppress(FileNotFoundError):
             return str(load_json(path)["kind"])
         kind = _id_kind(spark, batch, needs)
-        if kind is None and self != UNKNOWN_FOLDER and (existing := self.existing(spark)):
+        if kind is None and self != UNKNOWN_FOLDER and (existing := self.existing(spark)).files:
             kind = _id_kind(spark, existing, needs)
         kind = kind or "string"  # text can hold whatever comes later
         store_json(path, {"kind": kind})

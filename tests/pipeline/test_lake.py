@@ -14,7 +14,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from click.testing import CliRunner
+from click.testing import CliRunner, Result
+from pyarrow import orc
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
@@ -293,3 +294,49 @@ def test_csv_options_settle_what_is_ambiguous(spark: SparkSession, tmp_path: Pat
     assert pq.read_table(made.events).to_pylist() == [
         {"ts": datetime(2026, 1, 1), "price": 1234, "note": "a||b"}
     ]
+
+
+def test_a_prepared_table_refuses_tests_of_lost_structure(spark: SparkSession, tmp_path: Path) -> None:
+    items = [{"sku": "a", "n": 1}, {"sku": "b", "n": 2}]
+    event = {"event_id": 1, "items": items, "tags": ["x", "y"], "user": {"name": None, "age": 3}}
+    put(tmp_path / "a.ndjson", json.dumps(event).encode())
+    domains = {"items.sku": "string", "items.n": "integer", "user.name": "string", "user.age": "integer"}
+    schema = declare(**domains, tags="string")
+    made = prepare_events(spark, [str(tmp_path / "a.ndjson")], schema, str(tmp_path / "out"))
+    for rule in ('ANY items (sku = "a" AND n = 2)', "items[1].n = 2", "user.name IS PRESENT"):
+        layout = layout_of(tmp_path, {"rule": rule})
+        with pytest.raises(CallerError, match="has flattened"):
+            match_files(spark, [made.events], layout)
+        with pytest.raises(CallerError, match="has flattened"):
+            match_events(spark.read.parquet(made.events), layout)
+    kept = ["items.n = 2", "ALL items.n (@ > 0)", 'tags[1] = "y"', "ANY user (age = 3)", "user.name IS NULL"]
+    layout = layout_of(tmp_path, {rule: rule for rule in kept})
+    assert matched(spark, made.events, layout) == ([(1, rule) for rule in sorted(kept)], [])
+
+
+def stream_once(folder: Path, *options: str) -> Result:
+    paths = [f"--{name}={folder / name}" for name in ("layout", "output", "checkpoint")]
+    return CliRunner().invoke(cli, ["pipeline", "stream", str(folder / "in"), "--once", *paths, *options])
+
+
+@pytest.mark.parametrize("form", ["orc", "csv"])
+def test_streams_of_orc_and_csv(spark: SparkSession, tmp_path: Path, form: str) -> None:
+    layout_of(tmp_path, {"de": 'country = "DE" AND amount = 1234'})
+    folder = tmp_path / "in/country=DE"
+    put(folder / f"bad.{form}", b"a,a\nb,c\n")
+    if form == "orc":
+        orc.write_table(pa.table({"event_id": [1, 2], "amount": [1234, 5]}), folder / "a.orc")
+    else:
+        put(folder / "a.csv", b"event_id;amount\n1;1.234\n2;5\n")
+    done = stream_once(tmp_path, "--format", form, *(["--decimal", ","] if form == "csv" else []))
+    assert done.exit_code == 1 and "2 events, 1 match" in done.stdout, (done.output, done.exception)
+    assert outcome(spark.read.parquet(str(tmp_path / "output"))) == ([(1, "de")], [(f"bad.{form}", 0)])
+
+
+def test_a_stream_names_the_files_it_leaves_out(spark: SparkSession, tmp_path: Path) -> None:
+    layout_of(tmp_path, BASIC)
+    put(tmp_path / "in/a.csv", b"event_id,country\n1,DE\n")
+    assert "no parquet files, but csv" in stream_once(tmp_path).stderr
+    (tmp_path / "in/a.csv").unlink()
+    put(tmp_path / "in/export", event_id=[1], country=["DE"])
+    assert f"not named as parquet: {tmp_path}/in/export" in stream_once(tmp_path).stderr
