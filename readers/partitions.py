@@ -41,13 +41,15 @@ def table_root(folder: str) -> str:
     return re.sub(_FOLDERS.pattern + "$", "", folder)
 
 
-def partition_of(folder: str, root: str) -> Partition:
+def partition_of(folder: str, root: str, encoding: str = "utf-8") -> Partition:
     """Return the partition of the files in a folder; names above `root` are not looked at."""
     runs = list(_FOLDERS.finditer(folder, len(root) if folder.startswith(root) else 0))
     if not runs:
         return Partition("", {})
     pairs = (step.split("=", 1) for step in runs[-1][0][1:].split("/"))
-    values = {unquote(name): None if text == _NULL else unquote(text) for name, text in pairs}
+    values = {
+        unquote(name, encoding): None if text == _NULL else unquote(text, encoding) for name, text in pairs
+    }
     return Partition(folder[: runs[-1].start()] + "/", values)
 
 

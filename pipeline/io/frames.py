@@ -6,6 +6,8 @@ DataFrame each, so no value is cast to another file's type.
 
 from __future__ import annotations
 
+import json
+import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import reduce
@@ -20,8 +22,8 @@ from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.io.bad_files import BadFile, cause_of, is_damage
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, Listing, literal
-from pubsub_cluster.pipeline.io.positions import HELPER_PREFIX, with_positions
-from pubsub_cluster.readers.partitions import partition_types
+from pubsub_cluster.pipeline.io.positions import HELPER_PREFIX, column_named, with_positions
+from pubsub_cluster.readers.partitions import Partition, partition_of, partition_types
 
 LINE = HELPER_PREFIX + "line"
 """The bytes of one line of an NDJSON or CSV file."""
@@ -70,22 +72,46 @@ def read_frames(
     types = partition_types(listing.files.values(), schema)
     groups: dict[tuple[str, ...], list[str]] = {}
     for file, partition in listing.files.items():
-        groups.setdefault((partition.base, *partition.values), []).append(file)
+        groups.setdefault((partition.base, *_as_spark_reads(file, partition)), []).append(file)
     frames = []
-    for (base, *names), files in groups.items():
+    for (base, *spark_names), files in groups.items():
+        names = dict(zip(listing.files[files[0]].values, spark_names, strict=True))
         by_schema: dict[T.StructType, list[str]] = {}
         for columns, some in reader.schemas(files):
             by_schema.setdefault(columns, []).extend(some)
         for columns, some in by_schema.items():
             fields = [field for field in columns.fields if field.name not in names]
-            fields += [T.StructField(name, _PARTITION_TYPES[types[name]]) for name in names]
-            frames.append(reader.files(some, T.StructType(fields), base))
+            fields += [T.StructField(names[name], _PARTITION_TYPES[types[name]]) for name in names]
+            frame = reader.files(some, T.StructType(fields), base)
+            frames.append(_with_utf8_partitions(frame, {file: listing.files[file] for file in some}, names))
     return Frames(frames, listing.without(reader.bad))
 
 
 def union_of(frames: Iterable[DataFrame]) -> DataFrame:
     """Concatenate one or more DataFrames by column name."""
     return reduce(lambda left, right: left.unionByName(right, allowMissingColumns=True), frames)
+
+
+def _as_spark_reads(file: str, partition: Partition) -> dict[str, str | None]:
+    """Return a file's partition values with one character per ``%XX``, though other writers encode UTF-8."""
+    if "%" not in file or not partition.values:
+        return partition.values
+    return partition_of(posixpath.dirname(file), partition.base.rstrip("/"), "latin-1").values
+
+
+def _with_utf8_partitions(frame: DataFrame, files: dict[str, Partition], names: dict[str, str]) -> DataFrame:
+    """Correct the partition columns that Spark misreads; `names` maps their names to Spark's."""
+    for name, spark_name in names.items():
+        if name != spark_name:
+            frame = frame.withColumnRenamed(spark_name, name)
+        pairs = ((_as_spark_reads(file, one)[spark_name], one.values[name]) for file, one in files.items())
+        if corrections := {read: meant for read, meant in pairs if read != meant}:
+            table, column = (
+                F.from_json(F.lit(json.dumps(corrections)), "map<string, string>"),
+                column_named(name),
+            )
+            frame = frame.withColumn(name, F.coalesce(F.try_element_at(table, column), column))
+    return frame
 
 
 class _Reader:

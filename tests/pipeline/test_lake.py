@@ -340,3 +340,12 @@ def test_a_stream_names_the_files_it_leaves_out(spark: SparkSession, tmp_path: P
     (tmp_path / "in/a.csv").unlink()
     put(tmp_path / "in/export", event_id=[1], country=["DE"])
     assert f"not named as parquet: {tmp_path}/in/export" in stream_once(tmp_path).stderr
+
+
+@pytest.mark.parametrize("route", ROUTES)
+def test_partition_folders_in_percent_encoded_utf8(spark: SparkSession, tmp_path: Path, route: str) -> None:
+    layout = layout_of(tmp_path, {"city": '`cité` IN ("Köln", "東京 +1")'})
+    folders = ["cité=K%C3%B6ln", "cité=Köln", "cit%C3%A9=%E6%9D%B1%E4%BA%AC%20+1", "cité=Bonn"]
+    for number, folder in enumerate(folders):
+        put(tmp_path / "t" / folder / "a.parquet", event_id=[number])
+    assert matched(spark, tmp_path / "t", layout, route=route) == ([(n, "city") for n in range(3)], [])
