@@ -75,19 +75,11 @@ class EventInput(NamedTuple):
 
     @property
     def warnings(self) -> list[str]:
-        """The notes, and lines about attributes that may not match as their subscribers expect."""
-        lists = {
-            "attribute(s) of the subscriptions have no column": self.without_column,
-            "time column(s) compare only with text unless declared as timestamps": self.needs.times_as_text(
-                self.columns or []
-            ),
-        }
-        lines = [
-            f"{len(names):,} {what}: {', '.join(names[:_NAMES_SHOWN_MAX])}"
-            for what, names in lists.items()
-            if names
-        ]
-        return [*self.notes, *lines]
+        """The notes, and a line about the attributes that have no column."""
+        if not (names := self.without_column):
+            return list(self.notes)
+        shown = ", ".join(names[:_NAMES_SHOWN_MAX])
+        return [*self.notes, f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}"]
 
     @property
     def without_column(self) -> list[str]:

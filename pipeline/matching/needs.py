@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-
-_NESTED = re.compile("struct|list|array|map|variant")
 
 
 class TableColumn(NamedTuple):
@@ -84,13 +81,6 @@ class Needs:
         return sorted(
             name for name in self.attributes - held if not any(f"{one}." in paths for one in _prefixes(name))
         )
-
-    def times_as_text(self, columns: Collection[TableColumn]) -> list[str]:
-        """Return the undeclared time columns in use that a nested column keeps from counting as numbers."""
-        if not any(self.keeps(column) and _NESTED.search(column.kind) for column in columns):
-            return []
-        times = {column.name for column in columns if column.kind.startswith(("timestamp", "date"))}
-        return sorted((times & self.attributes) - set(self.schema.names))
 
 
 def _prefixes(name: str) -> Iterator[str]:

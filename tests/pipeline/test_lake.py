@@ -76,7 +76,7 @@ def test_random_tables_on_every_route(spark: SparkSession, tmp_path: Path, seed:
     spark.conf.set("spark.sql.session.timeZone", "America/New_York")
     try:
         for form, route in product(("parquet", "ndjson"), ROUTES):
-            assert matched(spark, tmp_path / form, layout, route=route) == (lake.expected(), []), (
+            assert matched(spark, tmp_path / form, layout, route=route) == (lake.expected(form), []), (
                 form,
                 route,
             )

@@ -75,7 +75,7 @@ def test_engine_and_direct_route_equal_the_naive_matcher(
             parts.texts(matched, "id").to_pylist(),
             strict=True,
         )
-    assert sorted(pairs) == lake.expected()
+    assert sorted(pairs) == lake.expected(form)
 
 
 @pytest.mark.cluster
@@ -120,12 +120,6 @@ def test_pruning_keeps_what_can_change_an_answer() -> None:
     assert needs.without_column(columns) == ["other", "user.age"]
     closed = Needs([], Schema(schema.attributes, closed=True), event_id="id", drop=["ratio"])
     assert [one.name for one in columns if not closed.keeps(one)] == ["id", "ratio"]
-
-
-def test_undeclared_times_beside_nested_columns_are_reported() -> None:
-    columns = [TableColumn("at", "timestamp", ("at",), False), TableColumn("tags", "array", ("tags",), False)]
-    assert Needs(["at", "tags"]).times_as_text(columns) == ["at"]
-    assert Needs(["at"]).times_as_text(columns) == []
 
 
 @pytest.mark.parametrize(
