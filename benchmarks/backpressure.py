@@ -3,6 +3,7 @@
     python -m pubsub_cluster.benchmarks.backpressure [--subscriptions 1000000] [--keep]
 
 Events arrive at a third of the measured capacity. Each round has a quiet half and a half with changes.
+Before the rounds, changes run alone and then publishing resumes.
 Replies are checked as in `benchmarks.churn`. ``--keep`` writes the CSV, the manual's table and its plot.
 """
 
@@ -12,7 +13,6 @@ import argparse
 import contextlib
 import statistics
 import time
-from typing import Any
 
 import numpy as np
 
@@ -26,6 +26,7 @@ from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
 
 WORKLOAD, SEED = "W0", 1
 CAPACITY_PASSES, CAPACITY_PASS_S = 3, 1.5
+RESUMING_S = 4.0
 LOAD_SHARE = 1 / 3
 TARGETS = {"batch p99, with changes / quiet": "<= 5", "changes in the slowest second": "> 0"}
 
@@ -42,7 +43,7 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
             for number in range(CLIENTS)
         ]
 
-        def half(name: str) -> timeline.Phase:
+        def publish(name: str, seconds: float = seconds) -> timeline.Phase:
             phase = timeline.watch(
                 name, cluster, rate, lambda: publisher.on_schedule(rate, for_seconds(seconds))
             )
@@ -50,17 +51,19 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
             return phase
 
         with contextlib.closing(Changers(tasks)) as changers:
-            alone: dict[str, Any] = {}
-            with changers.at_work(alone):
+            with changers.at_work({}):
+                before = timeline.reading(client)
                 time.sleep(seconds / 4)
-            report.add("changes without events", "/s", alone["inserted"] + alone["removed"])
+                after = timeline.reading(client, before["at_s"])
+                publish("resuming", RESUMING_S)
+            report.add("changes without events", "/s", (after["version"] - before["version"]) / after["at_s"])
             for _ in range(rounds):
                 for _ in range(2):  # the last removals trigger a build, and then a compaction
                     time.sleep(RECLAIM_REST_S)
                     rest(client)
-                quiet = half("quiet")
-                with changers.at_work({}):
-                    busy = half("with changes")
+                quiet = publish("quiet")
+                with changers.at_work({}, lead_s=0.0):
+                    busy = publish("with changes")
                 p99 = [float(np.percentile(phase.latency_ms, 99)) for phase in (quiet, busy)]
                 changes = float(busy.per_second("version").mean())
                 note(f"p99 {p99[0]:.1f} ms quiet, {p99[1]:.1f} ms with {changes:,.0f} changes/s")

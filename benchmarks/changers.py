@@ -133,10 +133,12 @@ class Changers:
             pipe.recv()
 
     @contextlib.contextmanager
-    def at_work(self, found: dict[str, Any], only: str | None = None) -> Iterator[None]:
+    def at_work(
+        self, found: dict[str, Any], only: str | None = None, lead_s: float = LIVE_STEPS / STEPS_PER_SECOND
+    ) -> Iterator[None]:
         """Let them change while the block runs; what they did is in `found` afterwards, rates as sums.
 
-        `only` is ``many`` or ``single``: those whose changes are such.
+        `only` is ``many`` or ``single``: those whose changes are such. They start `lead_s` before the block.
         """
         pipes = [
             pipe
@@ -145,7 +147,7 @@ class Changers:
         ]
         for pipe in pipes:
             pipe.send(True)
-        time.sleep(LIVE_STEPS / STEPS_PER_SECOND)
+        time.sleep(lead_s)
         yield
         for pipe in pipes:
             pipe.send(True)

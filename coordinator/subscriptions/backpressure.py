@@ -11,11 +11,11 @@ import math
 from collections.abc import Callable
 
 WINDOW_S = 0.1
-LATE_FACTOR = 2.0  # of the usual latency
-LATE_S_MIN = 0.008  # a publication may have to wait for two slices
+LATE_FACTOR = 2.5  # of the usual latency
+LATE_S_MIN = 0.01  # a publication may have to wait for two slices
 SHARE_MIN = 0.05
 REST_S_MAX = 0.08
-SHARE_STEP = 0.01
+SHARE_GROWTH_PER_S = 0.1
 QUIET_SHARE = 0.02  # changes that take less are not the cause of a delay
 SMOOTHING = 0.1
 RELEARN_FACTOR = 1.01
@@ -64,19 +64,20 @@ class Backpressure:
         self._answered_s = now_s
         self._slowest_s = max(self._slowest_s, latency_s)
         if now_s - self._window_from_s >= WINDOW_S:
-            self._adjust(self._worked_s / (now_s - self._window_from_s))
+            self._adjust(now_s - self._window_from_s)
             self._open_window(now_s)
 
     def _open_window(self, now_s: float) -> None:
         self._window_from_s, self._slowest_s, self._worked_s = now_s, 0.0, 0.0
 
-    def _adjust(self, used_share: float) -> None:
+    def _adjust(self, window_s: float) -> None:
+        used_share = self._worked_s / window_s
         late_s = max(LATE_S_MIN, LATE_FACTOR * self.usual_s)
         is_quiet = used_share < QUIET_SHARE and not self._has_backlog()
-        if is_quiet or self._slowest_s < self.usual_s:
+        if is_quiet or self._slowest_s < self.usual_s / LATE_FACTOR:
             self.usual_s += SMOOTHING * (min(self._slowest_s, late_s) - self.usual_s)
         if is_quiet or self._slowest_s <= late_s:
-            self._share = min(self._share + SHARE_STEP, 1.0)
+            self._share = min(self._share + SHARE_GROWTH_PER_S * window_s, 1.0)
         elif self._share > SHARE_MIN:
             self._share = max(min(self._share, used_share) / 2, SHARE_MIN)
         else:  # holding changes back does not help, so the publishers' load may have grown
