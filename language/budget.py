@@ -1,19 +1,19 @@
 """Bounds the work of compiling one new subscription.
 
-Parsers report work before they do it, and the budget of the enclosing ``with`` block refuses the excess::
+Parsers report work before they do it, and the budget that runs them refuses the excess::
 
-    with Budget(limits):
-        form = normalise(parse_text(text))
+    tree = Budget(limits).run(parse_text, text)
 
-Outside such a block nothing is counted, so stored subscriptions always load.
+Outside `Budget.run` nothing is counted, so stored subscriptions always load.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from contextvars import ContextVar
-from typing import Final
+from collections.abc import Callable
+from contextvars import ContextVar, copy_context
+from typing import Any, Final, TypeVar
 
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
 
@@ -26,6 +26,7 @@ UNICODE_CLASS_COST: Final = 1_000
 QUICK_COST_MAX: Final = 2_000
 """About a millisecond of work."""
 
+T = TypeVar("T")
 _REPEAT: Final = re.compile(r"\{(?:[0-9]+,)?([0-9]{1,4}),?\}")
 _active: ContextVar[Budget | None] = ContextVar("budget", default=None)
 
@@ -33,18 +34,18 @@ _active: ContextVar[Budget | None] = ContextVar("budget", default=None)
 class Budget:
     """The work that one subscription may cause; exceeding it raises `LimitError`."""
 
-    __slots__ = ("_characters", "_cost", "_limits", "_patterns", "_token")
+    __slots__ = ("_characters", "_cost", "_limits", "_patterns")
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         self._limits = limits
         self._characters = self._cost = 0
         self._patterns: dict[str, int] = {}
 
-    def __enter__(self) -> None:
-        self._token = _active.set(self)
-
-    def __exit__(self, *_: object) -> None:
-        _active.reset(self._token)
+    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function under this budget. An interrupt could leave a ``with`` block's budget active."""
+        context = copy_context()
+        context.run(_active.set, self)
+        return context.run(function, *arguments)
 
     def tokens(self, count: int) -> None:
         """Check the number of tokens read so far."""

@@ -66,8 +66,8 @@ class ExpressionReader:
 
 def compile_within_budget(expression: bytes, schema: Schema, limits: Limits) -> NormalForm:
     """Compile a new subscription's JSON-encoded expression, or raise `CallerError`."""
-    with Budget(limits):  # a new reader, because cached predicates would not be counted
-        return ExpressionReader(schema, limits).normalised(decoded(expression))
+    reader = ExpressionReader(schema, limits)  # a new reader, because cached predicates would not be counted
+    return Budget(limits).run(reader.normalised, decoded(expression))
 
 
 def owned_form(form: Form, owner: str) -> Form:

@@ -242,8 +242,7 @@ class Staging:
         list of (Change, dict) or Exception
             What `subscribe` returns or raises, item by item.
         """
-        with QuickBudget(self.limits):
-            forms, expressions = self._plain(items)
+        forms, expressions = QuickBudget(self.limits).run(self._plain, items)
         items, until_s = items[: len(forms)], time.monotonic() + self.pace.pass_s
         plain = [number for number, form in enumerate(forms) if form is not None]
         reserved = self._reserve_plain([(items[n], forms[n], expressions[n]) for n in plain], len(items))
@@ -491,13 +490,11 @@ class Staging:
         try:
             expression = msgspec.json.encode(given)
         except (TypeError, ValueError, RecursionError):
-            with Budget(self.limits):
-                self.expressions.normalised(given)  # raises a more specific error
+            Budget(self.limits).run(self.expressions.normalised, given)  # raises a more specific error
             raise
         if len(expression) <= QUICK_SIZE_BYTES_MAX:
             try:
-                with QuickBudget(self.limits):
-                    return self._quick_form(given, expression), expression
+                return QuickBudget(self.limits).run(self._quick_form, given, expression), expression
             except NotQuick:
                 pass
         return self.expressions.supported(self.pace.compile(expression, self.schema, self.limits)), expression

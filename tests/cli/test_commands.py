@@ -81,6 +81,8 @@ def test_all_commands_are_there() -> None:
         "manual",
         *(f"account {name}" for name in ("add", "list", "rotate", "revoke", "whoami")),
         "quota",
+        "login",
+        "bridge kafka",
         "backup",
         "restore",
         "verify",

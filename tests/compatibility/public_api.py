@@ -47,7 +47,7 @@ def describe() -> set[str]:
 
 def _signature(name: str, value: Any) -> Iterator[str]:
     yield name
-    if not callable(value):
+    if not callable(value) or Warning in getattr(value, "__mro__", ()):
         return
     parameters = [one for one in inspect.signature(value).parameters.values() if one.name != "self"]
     for position, one in enumerate(parameters):

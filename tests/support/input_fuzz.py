@@ -78,8 +78,7 @@ def _vector_expressions() -> Iterator[Any]:
 
 
 def _read_expression(data: bytes) -> None:
-    with Budget():
-        form = _reader.form_of(data)
+    form = Budget().run(_reader.form_of, data)
     outcome = Outcome(form.normal_form() if isinstance(form, Conjunction) else form)
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(outcome), type=Outcome) == outcome
 

@@ -29,7 +29,7 @@ from tests.support import strategies
         ("s = 1", "s", 1),
         ('ok = "true"', "ok", "true"),
         ("ok = 1", "ok", 1),
-        ('t < "1970-01-01T00:00:00"', "t", "1970-01-01T00:00:00"),
+        ('t < "1970-01-32T00:00:00"', "t", "1970-01-32T00:00:00"),
         ("t < 1.5", "t", 1.5),
         ('grade = "hihg"', "grade", "hihg"),
         ('kind UNDER "x/q"', "kind", "x/q"),
