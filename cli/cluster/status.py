@@ -43,7 +43,7 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
     elif "workers" not in found:  # a named tenant sees only its own figures
         emit_json(found) if as_json else click.echo(page(found))
     elif as_json:
-        from pubsub_cluster.client.health import health
+        from pubsub_cluster.protocol.health import health
 
         emit_json({**found, "health": health(found)._asdict()})
     elif show_all:

@@ -6,8 +6,8 @@ from datetime import timedelta
 from typing import Any
 
 from pubsub_cluster.cli.output.render import counted, fields, printable, shorten, size, table, terminal_width
-from pubsub_cluster.client.health import health
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
+from pubsub_cluster.protocol.health import health
 
 LINES_MAX = 23  # leaves a 24-line terminal one for the prompt
 WORKER_HEADERS = ("worker", "pid", "shard", "state", "events", "restarts")
