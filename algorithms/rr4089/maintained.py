@@ -14,6 +14,8 @@ from pubsub_cluster.tuner.planner.cluster_store import Candidates
 from pubsub_cluster.tuner.planner.clustering import Placements
 
 CANDIDATE_WIDTH_MAX = 4
+SCAN_SHARE = 8
+"""From one cluster in this many, scanning all subscriptions beats reading the clusters."""
 
 
 class MatcherStore:
@@ -99,7 +101,12 @@ class MatcherStore:
 
     def members(self, clusters: Bools) -> I8:
         """See `ClusterStore`; sorted, so that later passes read memory in order."""
-        return np.sort(self._clusters.members(np.flatnonzero(clusters))).astype(np.int64)
+        rows = np.flatnonzero(clusters)
+        if len(rows) * SCAN_SHARE < len(clusters):
+            return np.sort(self._clusters.members(rows)).astype(np.int64)
+        marked = np.zeros(len(self._rows) + 1, bool)  # a free id has cluster -1
+        marked[rows] = True
+        return np.flatnonzero(marked[self.cluster])
 
     def schema_of(self, numbers: I8) -> I4:
         """See `ClusterStore`."""

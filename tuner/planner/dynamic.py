@@ -282,10 +282,9 @@ class Maintenance(Generic[Store, Sums]):
             numbers = clustering.members(is_stale[clustering.cluster_schema])
             schema = clustering.schema_of(numbers)
             order = np.argsort(schema.astype(np.int16 if len(count) < 1 << 15 else np.int32), kind="stable")
-            ordered = schema[order]
-            begin = np.cumsum(np.append(0, np.bincount(ordered, minlength=len(count))[:-1]))
+            stop = np.cumsum(np.where(is_stale, count, 0))
             step = np.maximum(count // SAMPLE_PER_TABLE, 1)
-            picked = order[(np.arange(len(order)) - begin[ordered]) % step[ordered] == 0]
+            picked = np.concatenate([order[stop[one] - count[one] : stop[one] : step[one]] for one in stale])
             numbers, schema = numbers[picked], schema[picked]
             nu = clustering.nu_of(numbers)
             loss = np.maximum(clustering.best(numbers, without=schema).nu - nu, 0.0)
