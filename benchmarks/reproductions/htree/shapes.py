@@ -6,6 +6,7 @@ always uniform and get the same transform. Figure 10 also reports Tama's false p
 
 from __future__ import annotations
 
+import itertools
 import math
 import statistics
 import time
@@ -135,10 +136,14 @@ def expected_work(workload: RangeWorkload, is_converted: bool, events: Any) -> t
     cell = np.clip(np.rint(segment).astype(np.int64) - 1, 0, CELLS - 2)
     offset = segment[events[:, :LEVELS], None] - np.arange(CELLS - 1)
     is_visited = (offset >= 0) & (offset <= 2)
-    constrained = workload.constrained / workload.attributes
-    kept = 1 - constrained + constrained * (is_visited @ np.bincount(cell, chance, CELLS - 1))
+    kept = is_visited @ np.bincount(cell, chance, CELLS - 1)
+    # A subscription has exactly k attributes, so sum over the sets of indexed ones that it may have.
+    subsets = np.array(list(itertools.product((False, True), repeat=LEVELS)))
+    others, k = workload.attributes - LEVELS, workload.constrained
+    weights = [float(math.comb(others, k - size)) for size in subsets.sum(axis=1)]
+    share = np.average(np.where(subsets, kept[:, None], 1.0).prod(axis=2), axis=1, weights=weights)
     buckets = (is_visited.sum(axis=2) + 1).prod(axis=1)
-    return float(buckets.mean()), workload.subscriptions * float(kept.prod(axis=1).mean())
+    return float(buckets.mean()), workload.subscriptions * float(share.mean())
 
 
 def _conversion_us(subject: Subject, events: Any) -> float:

@@ -223,6 +223,8 @@ ANALYSIS: dict[str, Claim] = {
         "2.3",
         "Deletion is fast, because each subscription records its cluster",
         "S: t(delete at 6 M) / t(delete at 100 k) <= 2, dynamic, W0",
+        "Timed in batches of 50, including the fixed cost of each call and a share of the next "
+        "maintenance round.",
     ),
     "RR-41": Claim(
         "2.2.3",

@@ -50,6 +50,7 @@ def schema_verdicts(lines: Lines) -> list[Verdict]:
         at for at in range(1, len(rates) - 1) if dynamic[at]["tables created"] and rates[at] < rates[at - 1]
     ]
     repaid = [max(rates[at + 1 : at + 3]) > rates[at] for at in dips]
+    worst = max(dynamic, key=lambda line: line[WORST])
     worst_ms, mean_ms = (max(line[column] for line in dynamic) for column in (WORST, CHANGING))
     return [
         decided(
@@ -75,7 +76,8 @@ def schema_verdicts(lines: Lines) -> list[Verdict]:
             "RR-30",
             worst_ms <= 500,
             f"worst second {worst_ms:.0f} ms, including a whole maintenance round",
-            measured=f"a round covers ten minutes of changes; the mean is at most {mean_ms:.2g} ms a second",
+            measured=f"the window with the worst round removed {worst['tables removed']} tables and made "
+            f"{worst['moves']:,} moves; the mean is at most {mean_ms:.2g} ms a second",
         ),
     ]
 

@@ -262,7 +262,7 @@ def _of_growth(found: Found) -> list[Verdict]:
             "RR-06",
             growth <= 1.5,
             f"t({sizes[-1]:,}) / t({sizes[0]:,}) = {growth:.2f}; phase 2 alone {second:.2f}",
-            "the paper's parsing and communication, 94% of its time, hide the same growth",
+            "the paper's phase 1 and communication, 94% of its time, hide the same growth",
             measured=f"phase 2 grows from {us(first[DYNAMIC].times.second)} to {us(dynamic.second)} as the "
             f"tables go from {more[1]} to {more[0]}; phase 1 takes only {us(dynamic.first)}",
         ),

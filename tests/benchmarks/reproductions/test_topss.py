@@ -84,6 +84,7 @@ def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(matching, "SQLITE_MOST", 1_000)
     monkeypatch.setattr(matching, "PREDICATE_EVENTS", 50)
     monkeypatch.setattr(matching, "events_of_databases", lambda count: 1)
+    monkeypatch.setattr(loading, "SIZES", {"small": (100, 5_000)})  # enough for lists to grow
     monkeypatch.setattr(loading, "passes_of", lambda count: 1)
     found = CliRunner().invoke(cli, ["reproduce", *experiments.EXPERIMENTS, "--out", str(tmp_path), "--json"])
     assert found.exit_code == 0, found.output
