@@ -91,19 +91,42 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "load from a file, durable and in a generation": "load from a file and index, s",
             "restart, first answer, killed right after the load": "crash recovery after loading, s",
             "restart, first answer, killed at rest": "crash recovery when idle, s",
-            "insertions": "churn: insertions/s",
-            "removals": "churn: removals/s",
-            "events, quiet": "events/s without churn",
-            "events beside changes": "events/s with churn",
-            "batch, p50 at half load beside changes": "batch p50 with churn, ms",
-            "batch, p99 at half load beside changes": "batch p99 with churn, ms",
-            "single subscribe, p99 at half load": "subscribe p99 without churn, ms",
-            "single subscribe, p99 at half load beside changes": "subscribe p99 with churn, ms",
+            "single subscribe, p99 at half load": "subscribe p99, ms",
             "batch, longest at half load, during nothing": "slowest batch in steady state, ms",
             "batch, longest at half load, during a swap": "slowest batch during a layout swap, ms",
             "batch, longest at half load, during an epoch": "slowest batch during compaction, ms",
             "batch, longest at half load, during a replica more": "slowest batch while adding a replica, ms",
             "batch, longest at half load, during a shard more": "slowest batch while adding a shard, ms",
+        },
+    ),
+    "backpressure": Table(
+        "backpressure",
+        _modules("backpressure --keep"),
+        {
+            "capacity": "capacity without changes, events/s",
+            "changes without events": "changes/s without events",
+            "changes with events": "changes/s sustained beside events",
+            **_as_named("changes in the slowest second"),
+            **{
+                f"batch {percentile}, {phase}": f"batch {percentile}, {phase}, ms"
+                for percentile in ("p50", "p99")
+                for phase in ("quiet", "with changes")
+            },
+            **_as_named("batch p99, with changes / quiet"),
+            "batch p99, resuming": "batch p99, resuming, ms",
+        },
+    ),
+    "live-drift": Table(
+        "live_drift",
+        _modules("live_drift --keep"),
+        {
+            **_as_named(
+                *(
+                    f"after {drift}: {figure}"
+                    for drift in ("schema drift", "skew")
+                    for figure in ("live cluster", "fresh build", "frozen tuner", "live / fresh")
+                )
+            ),
         },
     ),
     "reclaim": Table(

@@ -47,7 +47,8 @@ from pubsub_cluster.coordinator.tuning.tuner_state import FIRST_SAMPLES, FIRST_S
 from pubsub_cluster.tuner.messages import FrozenTable
 
 RATE = 25  # batches a second; low enough for a frozen tuner to keep up
-STEADY_S, SETTLE_S, SKEW_S, REFERENCE_S = 6.0, 12.0, 30.0, 2.2
+STEADY_S, SETTLE_S, SKEW_S, REFERENCE_S = 6.0, 6.0, 10.0, 2.2
+SETTLE_S_MAX = 180.0
 PASSES, PASS_S = 7, 0.25
 CHECKED = 5  # events with matches, and as many others
 LIVE, FRESH, FROZEN = "live cluster", "fresh build", "frozen tuner"
@@ -135,6 +136,22 @@ def send_rules(data_dir: Path, count: int, is_moved: bool) -> None:
                 raise_first(client.subscribe_many(items))
 
 
+def until_settled(client: Client, idle_s: float) -> Callable[[], bool]:
+    """Return a condition that holds until the tuner has built nothing for `idle_s`."""
+    begin_s = looked_s = busy_s = time.monotonic()
+
+    def goes_on() -> bool:
+        nonlocal looked_s, busy_s
+        now_s = time.monotonic()
+        if now_s - looked_s >= timeline.INTERVAL_S:
+            looked_s = now_s
+            if client.status()["tuner"]["building"] is not None:
+                busy_s = now_s
+        return looked_s - busy_s < idle_s and now_s - begin_s < SETTLE_S_MAX
+
+    return goes_on
+
+
 def frozen_now(client: Client) -> Settings:
     """Return the settings that ``tune freeze`` would store."""
     tables = client.tune_show()["layout"]["tables"]
@@ -202,12 +219,12 @@ def measure(count: int) -> Report:
             report.add_phase(uniform.steady("schema drift", live, lambda: not replacing.done()))
             replacing.result()
         report.add("time to replace all subscriptions", "s", report.phases[-1].due_s[-1])
-        report.add_phase(uniform.steady("settling", live, for_seconds(SETTLE_S)))
+        report.add_phase(uniform.steady("settling", live, until_settled(client, SETTLE_S)))
         compare(report, "schema drift", live, uniform, frozen)
         uniform.verify(count, old, uniform.answers(client, moved, count + 1))
 
         frozen = frozen_now(client)
-        report.add_phase(skewed.steady("skew", live, for_seconds(SKEW_S)))
+        report.add_phase(skewed.steady("skew", live, until_settled(client, SKEW_S)))
         report.add(
             "time to the last build after skew",
             "s",
