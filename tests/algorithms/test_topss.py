@@ -327,7 +327,7 @@ def test_without_duckdb_the_error_says_what_to_do(monkeypatch: pytest.MonkeyPatc
         raise ModuleNotFoundError(f"No module named {name!r}")
 
     monkeypatch.setattr(sql_databases.importlib, "import_module", missing)
-    with pytest.raises(CallerError, match=r"not installed.*pubsub-cluster\[sql\]"):
+    with pytest.raises(CallerError, match=r"not installed.*pip install.*\[sql\]"):
         make_matcher("sql-grouping-duckdb")
 
 

@@ -35,6 +35,7 @@ from tests.support.strategies import ADDRESSES, BOOLEANS, FLOATS, INTEGERS, TEXT
 NUMBERS = (*INTEGERS, *FLOATS)
 POOL = (*BOOLEANS, *NUMBERS, *TEXTS, *ADDRESSES)
 PATTERNS = {
+    Operator.WORDS: ("a", "AB", "0.0", "é", "😀"),
     Operator.MATCHES: ("^a", "b$", ".", "[a-c]{2}", "K"),
     Operator.IN_NETWORK: ("10.0.0.0/8", "::/0", "::ffff:0:0/96"),
     Operator.LIKE: ("*", "?", "a*", "*B?", "a\\*\\?\\\\"),

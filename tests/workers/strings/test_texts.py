@@ -224,7 +224,7 @@ def test_a_text_is_tested_once() -> None:
         for operator, pattern in operators
     ]
     bits = TextBits(held)
-    search = bits._search
+    search = bits._searches[0]
     assert search is not None
     seen: list[str] = []
     search._tests[0] = lambda text: bool(seen.append(text)) or True
