@@ -14,7 +14,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import Claim
 from pubsub_cluster.benchmarks.reproductions.riabov.claims import CLAIMS as RIABOV
 from pubsub_cluster.benchmarks.reproductions.rr4089.claims import CLAIMS as RR4089
 from pubsub_cluster.benchmarks.reproductions.topss.claims import CLAIMS as TOPSS
-from pubsub_cluster.benchmarks.tables import markdown_table, provenance
+from pubsub_cluster.benchmarks.tables import Line, markdown_table, provenance
 
 PAPERS: dict[str, Mapping[str, Claim]] = {
     "RR-4089": RR4089,
@@ -23,7 +23,8 @@ PAPERS: dict[str, Mapping[str, Claim]] = {
     "HTREE": HTREE,
     "LESUB": LESUB,
 }
-VERDICTS = ("holds", "fails", "not decided")
+COMMAND = "python -m pubsub_cluster.benchmarks.papers --scale paper --keep"
+VERDICTS = ("holds", "fails", "inconclusive", "not decided")
 
 
 def _page_name(paper: str) -> str:
@@ -31,14 +32,22 @@ def _page_name(paper: str) -> str:
 
 
 def claims_of(paper: str) -> str:
-    """Return a table of one paper's claims."""
-    results = {row["claim"]: (row["verdict"], row["ours"], row["why"]) for row in read("claims")}
-    undecided = ("not decided", "", "no experiment has decided it")
-    rows = [
-        (name, claim.where, claim.says, claim.holds_when, *results.get(name, undecided))
-        for name, claim in sorted(PAPERS[paper].items())
-    ]
-    return markdown_table(("claim", "where", "the paper says", "holds when", "verdict", "ours", "why"), rows)
+    """Return one paper's claims that fail, are inconclusive or need a caveat."""
+    lines = [line for line in read("claims") if line["claim"] in PAPERS[paper]]
+    holding, failing, inconclusive, _ = (
+        [line for line in lines if line["verdict"] == verdict] for verdict in VERDICTS
+    )
+    parts = [f"{len(holding)} of the {len(PAPERS[paper])} claims hold."]
+    sections: tuple[tuple[str, list[Line], list[str]], ...] = (
+        ("Claims that fail", failing, ["why"]),
+        ("Within timing noise", inconclusive, []),
+        ("Qualified verdicts", [line for line in lines if line["caveat"]], ["caveat"]),
+    )
+    for title, mine, more in sections:
+        if mine:
+            rows = [[line[column] for column in ("claim", "says", *more)] for line in mine]
+            parts += [f"## {title}", markdown_table(("claim", "the paper says", *more), rows)]
+    return "\n\n".join([*parts, provenance(lines, "claims", [COMMAND])])
 
 
 def summary() -> str:
@@ -53,8 +62,8 @@ def summary() -> str:
     rows = [
         (name, str(count.total()), *(str(count[one]) for one in VERDICTS)) for name, count in counts.items()
     ]
-    table = markdown_table(("paper", "claims", "hold", "fail", "not decided"), rows)
-    source = provenance(lines, "claims", ["python -m pubsub_cluster.benchmarks.papers --scale paper --keep"])
+    table = markdown_table(("paper", "claims", "hold", "fail", "inconclusive", "not decided"), rows)
+    source = provenance(lines, "claims", [COMMAND])
     small = sum(line["scale"] == "small" for line in lines)
     return f"{table}\n\n{source}" + (f" {small} verdicts used `--scale small`." if small else "")
 

@@ -10,8 +10,11 @@ pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
 from pubsub_cluster.benchmarks.paper_figures import PAPERS, VERDICTS
-from pubsub_cluster.benchmarks.record import RESULTS
+from pubsub_cluster.benchmarks.record import RESULTS, read
 from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
+from pubsub_cluster.benchmarks.reproductions.mechanisms import check_mechanisms
+from pubsub_cluster.benchmarks.reproductions.noise import reviewed
+from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, read_lines
 
 CLAIMS = {"RR-4089": ("RR", 54), "TOPSS": ("TOPSS", 34), "RIABOV": ("RIABOV", 27), "HTREE": ("HTREE", 42)}
 CLAIMS |= {"LESUB": ("LESUB", 33)}
@@ -32,3 +35,17 @@ def test_what_was_kept_is_of_claims_and_experiments_that_are_there() -> None:
     for row in rows:
         assert row["claim"] in FIGURES[row["experiment"]].claims and row["verdict"] in VERDICTS
         assert row["ours"] and (row["verdict"] == "holds" or row["why"])
+        assert row["verdict"] != "fails" or row["why"].startswith(("Measured: ", "Conjecture: "))
+        claim = FIGURES[row["experiment"]].claims[row["claim"]]
+        assert claim.columns().items() <= row.items() and claim.caveat == row["caveat"]
+
+
+@pytest.mark.parametrize("name", FIGURES)
+def test_recorded_runs_used_their_mechanism_and_decide_nothing_within_noise(name: str) -> None:
+    lines = read_lines(RESULTS / "papers" / f"{name}.csv")
+    check_mechanisms(name, lines)
+    if timed_verdicts := FIGURES[name].timed_verdicts:
+        recorded = [
+            Verdict(row["claim"], row["verdict"], "") for row in read("claims") if row["experiment"] == name
+        ]
+        assert reviewed(recorded, lines, timed_verdicts) == recorded

@@ -167,6 +167,8 @@ ADAPTING: dict[str, Claim] = {
         "6.2.3",
         "Fifty insertions and fifty deletions take well under a second",
         "R: they take <= 0.5 s in every second without a new table, 3 M, dynamic",
+        "Our maintenance runs in rounds. A whole round, which covers ten minutes of changes, is "
+        "charged to one second.",
     ),
     "RR-31": Claim(
         "example 3.1",
@@ -258,6 +260,8 @@ ANALYSIS: dict[str, Claim] = {
         "3.1.1",
         "A lookup's cost is linear in the key's attributes and independent of the table's size",
         "R: linear in 1 to 6 attributes with R^2 >= 0.9; sizes of 1 k to 4 M are shown",
+        "Only linearity in the attributes is judged. Lookups in the largest table were several times "
+        "slower than in the smallest.",
     ),
     "RR-47": Claim(
         "3.1.1",
