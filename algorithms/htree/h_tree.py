@@ -56,6 +56,7 @@ class HTreeCore(RangeCore):
         self._given = plan.checked() if plan else None
         self.seen = np.zeros((0, 2), np.int64)
         self.compared = 0
+        self._is_warm = False
         self._plan(self._given or Plan((), 6))
 
     def _plan(self, plan: Plan) -> None:
@@ -115,6 +116,11 @@ class HTreeCore(RangeCore):
     def _search(self, values: Any, prepared: Any, most: int, begin: int, stops: I8, found: Any) -> int:
         data = self.store.columns[:], self.index[:], self.lists.arrays
         search = values, prepared, most, self._work, begin, stops, found, self.seen
+        if not self._is_warm:  # load both kernels now, so that the first wide row causes no pause
+            no_events = values, prepared, most, self._work, len(values), stops, found, self.seen
+            kernels.match(data, *no_events)
+            kernels.match_distinct((*data, *self._distinct), *no_events)
+            self._is_warm = True
         if not self.has_copies:
             return int(kernels.match(data, *search))
         if len(self._distinct[0]) <= self.store.rows:

@@ -11,7 +11,7 @@ import pytest
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
-TO_RECORD_AGAIN = {"5cb1db52df", "10ce98a4b8", "d4a7df13bd"}
+TO_RECORD_AGAIN = {"5cb1db52df", "10ce98a4b8"}
 
 
 def commits(name: str) -> set[str]:
