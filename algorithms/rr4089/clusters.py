@@ -37,10 +37,13 @@ class Clusters:
     statistics : Statistics
     held : ClusterArrays
         A new one after any change.
+    draining : int or None
+        A table that is being removed: events still look it up, but it accepts no subscriptions.
     """
 
     def __init__(self, weight: float = 0.0) -> None:
         self.weight = weight
+        self.draining: int | None = None
         self.store = ConjunctionStore()
         self.statistics = Statistics()
         self._schema_of: list[tuple[int, ...]] = [(), ()]
@@ -90,8 +93,21 @@ class Clusters:
     def put(self, numbers: I4) -> None:
         """Place or move subscriptions into their cheapest clusters."""
         begin = 0
-        while (begin := int(ck.place_all(self.held, numbers, begin, self.weight))) < len(numbers):
+        while (begin := self._place(numbers, begin)) < len(numbers):
             self._grow()
+
+    def _place(self, numbers: I4, begin: int) -> int:
+        """Run `place_all` with the draining table hidden from it."""
+        held = self.held
+        count = held.counts[ck.TABLES]
+        if self.draining is not None:
+            live = held.live[:count]
+            held = held._replace(live=live[live != self.draining])
+            held.counts[ck.TABLES] = len(held.live)
+        try:
+            return int(ck.place_all(held, numbers, begin, self.weight))
+        finally:
+            held.counts[ck.TABLES] = count
 
     def remove_owner(self, owner: int) -> I4:
         """Remove an owner's conjunctions; return their numbers' former clusters."""

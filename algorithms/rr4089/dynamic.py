@@ -2,7 +2,8 @@
 
 The decisions are the tuner's (`tuner.planner.dynamic`), applied in place to this matcher's clusters. A round
 of maintenance looks at every cluster, so it runs after a fixed share of the subscriptions has changed, or the
-statistics have. That keeps its cost per change constant.
+statistics have. That keeps its cost per change constant. Large table removals take several rounds (`paced`),
+and every change runs one until they are done.
 """
 
 from __future__ import annotations
@@ -12,14 +13,14 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher
-from pubsub_cluster.algorithms.rr4089.cost import COSTS
-from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, MatcherSums, attributes_of
+from pubsub_cluster.algorithms.rr4089.maintained import MatcherSums, attributes_of
+from pubsub_cluster.algorithms.rr4089.paced import PacedMaintenance
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.language.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.tuner import messages
-from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED, Maintenance
+from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED
 
 ROUND_SHARE = 32
 """Maintenance runs after one change per this many subscriptions."""
@@ -80,7 +81,7 @@ class Dynamic(Clustered):
         May be replaced; applies from the next round.
     is_automatic : bool
         If False, tables change only when `maintain` is called.
-    maintenance : Maintenance
+    maintenance : PacedMaintenance
     done : MaintenanceLog
     """
 
@@ -93,7 +94,7 @@ class Dynamic(Clustered):
 
     def _start(self) -> None:
         self._schemas = MatcherSums(self.clusters)
-        self.maintenance = Maintenance(MatcherStore(self.clusters), self._schemas, COSTS.constants())
+        self.maintenance = PacedMaintenance(self.clusters, self._schemas)
         self._statistics_epoch, self._change_count = -1, 0
 
     @property
@@ -133,7 +134,8 @@ class Dynamic(Clustered):
             self._statistics_epoch = self.clusters.statistics.epoch
             self.maintenance.reset()
         self._count(inserted, 1)
-        if self.is_automatic and (has_new_statistics or self._change_count * ROUND_SHARE >= self.store.count):
+        is_due = has_new_statistics or self._change_count * ROUND_SHARE >= self.store.count
+        if self.is_automatic and (is_due or self.maintenance.is_budget_spent):
             self.maintain()
 
     def _count(self, numbers: I4, sign: int) -> None:

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.algorithms.conjunctions import brute_force
-from pubsub_cluster.algorithms.rr4089 import check_kernels, reference
+from pubsub_cluster.algorithms.rr4089 import check_kernels, paced, reference
 from pubsub_cluster.algorithms.rr4089.clusters import Clusters
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.counting import Counting
@@ -221,6 +221,25 @@ def test_dynamic_makes_and_removes_tables() -> None:
     assert sorted(zip(event.tolist(), owner.tolist(), strict=True)) == list(
         zip(*map(list, expected), strict=True)
     )
+
+
+def test_table_removals_are_spread_over_rounds_and_lose_no_match(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paced, "MOVES_PER_ROUND", 100)
+    made, tables = choice.w0_like(1), [(0, 1), (0, 1, 2)]
+    events = loads.rows_of(made, 60)
+    core = Dynamic(Thresholds(1e9, 0.0, 1e9))
+    core.adopt(tables)
+    core.insert(loads.part_of(made, 0, 1_000))
+    core.thresholds = Thresholds(1e9, 1e9, 1e9)
+    core.maintain()
+    assert core.done.moved == 100 and core.clusters.draining is not None
+    for count in range(1_001, 1_021):
+        moved = core.done.moved
+        core.insert(loads.part_of(made, count - 1, count))
+        assert core.done.moved - moved <= 100
+        assert len(core.match(events)[0]) == loads.brute_force_count(made, count, events) > 0
+    assert not core.clusters.tables and sorted(core.done.removed) == tables
+    assert not core.maintenance.is_budget_spent
 
 
 @settings(max_examples=15)

@@ -13,7 +13,8 @@ from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
-from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, MatcherSums
+from pubsub_cluster.algorithms.rr4089.maintained import MatcherSums
+from pubsub_cluster.algorithms.rr4089.paced import PacedMaintenance
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.schema_kernels import GAIN, MOVERS
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
@@ -29,7 +30,7 @@ from pubsub_cluster.benchmarks.workloads.papers import w0
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.planner.clustering import Placements
-from pubsub_cluster.tuner.planner.dynamic import Decision, Maintenance
+from pubsub_cluster.tuner.planner.dynamic import Decision
 
 NEVER = COSTS._replace(hashing=1e300)
 """Costs at which no table pays."""
@@ -196,7 +197,7 @@ def metrics(size: int) -> Verdict:
     return decided("RR-48", is_near, f"errors of B and BM: {'; '.join(worst)}", "an error is larger")
 
 
-class Recorder(Maintenance[MatcherStore, MatcherSums]):
+class Recorder(PacedMaintenance):
     """Counts how often one redistribution moves each subscription."""
 
     calls, most = 0, 0
@@ -222,7 +223,7 @@ def redistribution(rounds: int) -> Verdict:
     for seed in range(rounds):
         made = w0_like(seed)
         core = Dynamic(Thresholds(10.0 ** -random.integers(0, 3), 10.0, float(random.integers(1, 300))))
-        core.maintenance = recorder = Recorder(MatcherStore(core.clusters), MatcherSums(core.clusters))
+        core.maintenance = recorder = Recorder(core.clusters, MatcherSums(core.clusters))
         for begin in range(0, 1_500, 300):
             core.insert(loads.part_of(made, begin, begin + 300))
             skewed = np.floor(random.random((200, made.attributes)) ** random.uniform(1, 4) * made.domain) + 1

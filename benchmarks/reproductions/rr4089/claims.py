@@ -168,7 +168,7 @@ ADAPTING: dict[str, Claim] = {
         "Fifty insertions and fifty deletions take well under a second",
         "R: they take <= 0.5 s in every second without a new table, 3 M, dynamic",
         "Our maintenance runs in rounds. A whole round, which covers ten minutes of changes, is "
-        "charged to one second.",
+        "charged to one second. A round evicts at most 50,000 subscriptions from removed tables.",
     ),
     "RR-31": Claim(
         "example 3.1",
