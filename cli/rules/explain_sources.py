@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client
     from pubsub_cluster.language.expression import Expression
     from pubsub_cluster.language.schema import Schema
-    from pubsub_cluster.sigma_rules.detection.detector import EventForm
+    from pubsub_cluster.sigma_rules.detection.event_form import EventForm
     from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
 SUGGESTIONS_MAX = 5
@@ -57,7 +57,7 @@ def sigma_form(
 ) -> EventForm:
     """Return the event normalisation for Sigma rules under `schema`."""
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
-    from pubsub_cluster.sigma_rules.detection.detector import EventForm
+    from pubsub_cluster.sigma_rules.detection.event_form import EventForm
     from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
 
     table = logsource_table(logsources_file)
@@ -168,7 +168,7 @@ class ClusterSource:
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events as the cluster would take them."""
-        from pubsub_cluster.sigma_rules.detection.detector import EventForm
+        from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 
         if not self._is_sigma:
             return EventForm(None, renamed, schema=self.schema)

@@ -11,7 +11,7 @@ from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
-from pubsub_cluster.sigma_rules.detection.detector import EventForm
+from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
 EVENTS_MAX, RULES_MAX, SIZE_BYTES_MAX = 100, 20, 1 << 16

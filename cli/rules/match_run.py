@@ -21,7 +21,8 @@ from pubsub_cluster.readers.logs.exports import advice
 from pubsub_cluster.readers.logs.origin import has_origin
 from pubsub_cluster.readers.reader import with_lines
 from pubsub_cluster.sigma_rules.detection.coverage import Coverage, probes
-from pubsub_cluster.sigma_rules.detection.detector import Detector, Event, Matcher
+from pubsub_cluster.sigma_rules.detection.detector import Detector, Matcher
+from pubsub_cluster.sigma_rules.detection.event_form import Event
 from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
 from pubsub_cluster.sigma_rules.detection.report import Totals
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook

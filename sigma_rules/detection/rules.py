@@ -26,7 +26,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.containers import UNREADABLE
-from pubsub_cluster.sigma_rules.detection.detector import EventForm
+from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 

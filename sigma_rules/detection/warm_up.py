@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pubsub_cluster.language.errors import EventError, PubSubError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.sigma_rules.detection.detector import Answer, Event, Matcher
+from pubsub_cluster.sigma_rules.detection.detector import Answer, Matcher
+from pubsub_cluster.sigma_rules.detection.event_form import Event
 from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
 from pubsub_cluster.sigma_rules.detection.unindexed import UnindexedRules
 

@@ -20,7 +20,8 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers import BadLine, Block, parse_line
-from pubsub_cluster.sigma_rules.detection.detector import Answer, Detector, Event, EventForm
+from pubsub_cluster.sigma_rules.detection.detector import Answer, Detector
+from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm
 from pubsub_cluster.sigma_rules.detection.projection import Projection
 from pubsub_cluster.sigma_rules.events import Normaliser, normalise
 from tests.support.vectors import load_vectors
