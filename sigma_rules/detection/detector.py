@@ -8,7 +8,6 @@ keeps line order. Attributes that no candidate rule reads are not validated.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from hashlib import blake2b
@@ -37,7 +36,6 @@ if TYPE_CHECKING:
 REMEMBERED_MAX = 1 << 17
 """Cached projections per cache generation."""
 DIGEST_SIZE_BYTES = 16
-_OBJECT_START = re.compile(rb'"\s*+:[\s[]*+\{')
 
 
 class Answer(NamedTuple):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +21,7 @@ from pubsub_cluster.sigma_rules.events import Normaliser, foreign_names, with_si
 if TYPE_CHECKING:
     pass
 
+_OBJECT_START = re.compile(rb'"\s*+:[\s[]*+\{')
 _NESTED = frozenset({dict, list})
 
 Event = dict[str, Any]
