@@ -66,7 +66,7 @@ class Cursor:
             if token.keyword in ("NULL", "NAN"):
                 raise self.unexpected(f"{token.keyword} is not a constant", "Use IS NULL or IS NOT NULL.")
             raise self.unexpected("expected a constant", f"Put strings in quotes: {quoted(token.value)}.")
-        raise self.unexpected("expected a constant")
+        raise self.unexpected("expected a constant", "Write a number, a string in quotes, TRUE or FALSE.")
 
     def path(self, on_right: bool = False) -> Path:
         """Read a name and the array positions and names after it."""
