@@ -226,9 +226,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
     ),
     "faults": Table(
         "faults",
-        ["python tests/faults/run.py --kills 500,100,100 --shards 2 --replicas 1 --record"],
+        ["python tests/faults/run.py --kills 500 --record"],
         {
-            **_as_named("workers killed", "coordinators killed", "tuners killed", "changes acknowledged"),
+            **_as_named(
+                "workers killed",
+                "coordinators killed",
+                "tuners killed",
+                "retainers killed",
+                "keepers killed",
+                "changes acknowledged",
+            ),
             "events judged": "events checked",
             "batches refused after two deaths": "batches refused as poison",
             "coordinator restart, median": "median coordinator restart, s",

@@ -275,11 +275,7 @@ def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
     def figure(name: str, value: float, unit: str = "", target: str = "") -> record.Figure:
         return record.Figure(name, value, unit, target, seed=outcome.seed, workload=workload)
 
-    found = [
-        figure(f"{kind}s killed", outcome.kills[kind], "", f">= {KILLS_WANTED[kind]}")
-        for kind in KILLS_WANTED
-    ]
-    found += [figure(f"{kind}s killed", outcome.kills[kind]) for kind in (RETAINER, KEEPER)]
+    found = [figure(f"{kind}s killed", outcome.kills[kind]) for kind in CHANCES]
     found.append(figure("kills at named instants", outcome.named.total()))
     found.append(figure("named instants hit", len(outcome.named)))
     found += [figure(name, outcome.counts[name]) for name in COUNTS_SHOWN]
