@@ -11,7 +11,6 @@ import pytest
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
-TO_RECORD_AGAIN = {"5cb1db52df", "10ce98a4b8"}
 
 
 def commits(name: str) -> set[str]:
@@ -39,6 +38,4 @@ def test_figures_name_a_clean_commit(name: str) -> None:
 @pytest.mark.parametrize("name", NAMES)
 def test_the_commits_are_in_the_history(name: str, history: list[str]) -> None:
     missing = {commit for commit in commits(name) if not any(one.startswith(commit) for one in history)}
-    if missing and missing <= TO_RECORD_AGAIN:
-        pytest.xfail(f"{name}.csv must be recorded again")
     assert not missing

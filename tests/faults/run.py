@@ -42,7 +42,6 @@ from pubsub_cluster.system.fault_points import VARIABLE
 
 SNAPSHOT_AFTER = 50  # changes at rest; ten times as many under load: every few seconds
 RESTORES = 4
-KILLS_WANTED = {WORKER: 500, COORDINATOR: 100, TUNER: 100}
 CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
 those who do not come by their instant live on."""
