@@ -226,7 +226,7 @@ class BatchService:
         if batch.match_count > limit:
             batch.pages.clear()
             raise LimitError(
-                "a batch matches too many subscriptions",
+                "the batch produces too many matches",
                 seen=batch.match_count,
                 limit=limit,
                 remedy="Publish fewer events at a time.",

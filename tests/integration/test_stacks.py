@@ -106,7 +106,7 @@ def test_a_stack_that_is_too_much_is_taken_apart(client: Client) -> None:
     more = {name: np.tile(column, 2) for name, column in many.items()}
     stream = client.publish_stream([many, many, more, many], in_flight=IN_FLIGHT)
     assert [len(next(stream)), len(next(stream))] == [900, 900]
-    with pytest.raises(LimitError, match="matches too many subscriptions"):
+    with pytest.raises(LimitError, match=r"too many.*allowed 2000"):
         next(stream)
     assert compare(client, [batch(1), batch(2)]) == 1
 
