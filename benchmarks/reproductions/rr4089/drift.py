@@ -84,10 +84,10 @@ def change(core: Dynamic, workload: Drift, before: int, after: int) -> float:
 
 
 class Simulation:
-    """Takes both strategies through a drift."""
+    """Takes both strategies through a drift, in `steps` and with `passes` of `events` per window."""
 
-    def __init__(self, workload: Drift) -> None:
-        self._workload = workload
+    def __init__(self, workload: Drift, steps: int, passes: int, events: int) -> None:
+        self._workload, self._steps, self._passes, self._event_count = workload, steps, passes, events
         self._cores = start(workload)
         self._initial = copy.deepcopy(self._cores[NO_CHANGE])
         self._inserted = self._turn = 0
@@ -103,9 +103,11 @@ class Simulation:
         if self._inserted < self._workload.inserted(from_h * 3_600):
             self._advance(from_h * 3_600)  # the gap before the last window
         self._samples.clear()
-        for end in np.linspace(from_h, from_h + WINDOW_H, STEPS + 1)[1:]:
+        passes = np.diff(np.arange(self._steps + 1) * self._passes // self._steps)
+        for step, end in enumerate(np.linspace(from_h, from_h + WINDOW_H, self._steps + 1)[1:]):
             self._advance(end * 3_600)
-            self._match(self._cores)
+            for _ in range(passes[step]):
+                self._match(self._cores)
         return [self._line(name, core, from_h) for name, core in self._cores.items()]
 
     def rebuilt(self) -> dict[str, Any]:
@@ -115,7 +117,7 @@ class Simulation:
         core.clusters.statistics.sample = _events(workload, SAMPLE, True, SAMPLE_FIRST)
         core.build(loads.part_of(workload, first, first + workload.subscriptions))
         self._samples.clear()
-        for _ in range(STEPS):
+        for _ in range(self._passes):
             self._match({**self._cores, REBUILT: core})
         self._verify([core, *self._cores.values()])
         return self._line(REBUILT, core, DRIFT_END_H)
@@ -144,16 +146,16 @@ class Simulation:
         self._turn += 1
         order = [*cores.items(), (INITIAL, self._initial)]
         shift = self._turn % len(order)
-        answers = []
+        answers, count = [], self._event_count
         for name, core in order[shift:] + order[:shift]:
-            rows = _events(self._workload, EVENTS, self._is_new and name != INITIAL, EVENTS * self._turn)
+            rows = _events(self._workload, count, self._is_new and name != INITIAL, count * self._turn)
             core.counters[:] = 0
             began = time.thread_time()
             event, owner = core.match(rows)
-            self._samples[name, MATCHING].append(1e6 * (time.thread_time() - began) / EVENTS)
-            self._samples[name, CHECKS].append(core.counters[CHECKED] / EVENTS)
+            self._samples[name, MATCHING].append(1e6 * (time.thread_time() - began) / count)
+            self._samples[name, CHECKS].append(core.counters[CHECKED] / count)
             if name != INITIAL:
-                answers.append(np.sort(owner * EVENTS + event))
+                answers.append(np.sort(owner * count + event))
         assert all(np.array_equal(*pair) for pair in pairwise(answers)), "the strategies disagree"
 
     def _verify(self, cores: list[Clustered]) -> None:
@@ -192,7 +194,7 @@ def _counts(core: Dynamic) -> dict[str, int]:
 
 def _run(workload: Drift, judge: Callable[[Lines], list[Verdict]], figure: str, note: Note) -> Outcome:
     loads.compile_all({DYNAMIC: Dynamic})
-    simulation, lines = Simulation(workload), []
+    simulation, lines = Simulation(workload, STEPS, STEPS, EVENTS), []
     for from_h in (*range(0, int(DRIFT_END_H) - WINDOW_H + 1, WINDOW_H), DRIFT_END_H):
         note(f"{workload.name}, {workload.subscriptions:,}: {from_h:.1f} h")
         lines += simulation.window(from_h)
