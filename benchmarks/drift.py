@@ -11,9 +11,7 @@ import sys
 
 from pubsub_cluster.benchmarks.reproductions.rr4089.drift import Simulation
 from pubsub_cluster.benchmarks.reproductions.rr4089.drift_verdicts import DRIFT_END_H, WINDOW_H
-from pubsub_cluster.benchmarks.workloads.drift import drift_schema, drift_skew
-
-DRIFTS = {"DRIFT-SCHEMA": drift_schema, "DRIFT-SKEW": drift_skew}
+from pubsub_cluster.benchmarks.workloads.drift import DRIFTS
 
 
 def main() -> int:
