@@ -70,7 +70,7 @@ def main() -> None:
     tie_to_parent(options.parent)
     configure_logging("gateway")
     warnings.simplefilter("ignore", PubSubWarning)  # the responses carry them
-    disable_created_metrics()  # type: ignore[no-untyped-call]
+    disable_created_metrics()  # type: ignore[no-untyped-call]  # the library does not annotate it
     _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     sys.setswitchinterval(SWITCH_INTERVAL_S)

@@ -17,7 +17,7 @@ from pubsub_cluster.language.schema import Schema
 
 @dataclass(slots=True)
 class Compilation:
-    """One expression on its way through the compiler; finished when `outcome` is set."""
+    """One expression being compiled; finished when `outcome` is set."""
 
     expression: bytes
     schema: Schema

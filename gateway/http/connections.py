@@ -30,6 +30,7 @@ class LimitedProtocol(H11Protocol):
         """Whether no request with complete headers awaits its response."""
         return self.cycle is None or self.cycle.response_complete
 
+    # uvicorn narrows the type of `transport` in the same way.
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Accept a connection. At the limit, drop the one that has been idle longest, possibly this one."""
         super().connection_made(transport)

@@ -21,7 +21,7 @@ class _Batch:
 
 
 class Outbox:
-    """Batches on their way to Kafka; `on_wait` may raise to end a wait."""
+    """Batches in flight to Kafka; `on_wait` may raise to end a wait."""
 
     def __init__(self, producer: Producer, on_wait: Callable[[], None]) -> None:
         self._producer, self._on_wait = producer, on_wait

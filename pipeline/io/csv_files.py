@@ -68,7 +68,7 @@ def survey_csv(frames: Iterable[DataFrame], options: ReadOptions) -> CsvSurvey:
             lines.where(F.col(BLOCK) == 0).mapInArrow(partial(_survey, options), "one binary").collect()
         ):
             for known, found in zip(total, msgspec.json.decode(row[0], type=CsvSurvey), strict=True):
-                known.extend(found)  # type: ignore[attr-defined]
+                known.extend(found)  # type: ignore[attr-defined]  # every field is a list
     return CsvSurvey(list(dict.fromkeys(total.columns)), total.notes[:NOTES_MAX], total.bad)
 
 

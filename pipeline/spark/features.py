@@ -66,5 +66,5 @@ def collect_arrow(frame: DataFrame) -> pa.Table:
 
     if has_version(4, 0):
         return frame.toArrow()
-    batches = frame._collect_as_arrow()  # type: ignore[operator]
+    batches = frame._collect_as_arrow()  # type: ignore[operator]  # Spark 3.5 has no public equivalent
     return pa.Table.from_batches(batches, None if batches else to_arrow_schema(frame.schema))

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 CHUNK_BYTES = 32 << 20
-"""Size of one broadcast variable, which each process on its way holds in memory."""
+"""Size of one broadcast variable, which each process that relays it holds in memory."""
 
 
 @dataclass(frozen=True)

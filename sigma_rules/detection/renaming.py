@@ -15,7 +15,7 @@ def renamed_event(event: Event, parents: Container[str], rename: Callable[[Event
     """
     leaves = list(_leaves(event, parents))
     values = {name: name for name, value in leaves if value is not None}
-    nulls = {name: name for name, _ in leaves if name not in values}  # these give way to a renamed value
+    nulls = {name: name for name, _ in leaves if name not in values}  # a renamed value replaces these
     moves = {old: new for new, old in (rename(nulls) | rename(values)).items() if old != new}
     return _moved(event, "", parents, moves, []) if moves else event
 

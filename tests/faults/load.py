@@ -377,7 +377,7 @@ class Load:
                     self.count("resizes refused")  # the last one is not over
 
     def _rotate(self) -> None:
-        """Rotate an account again and again; whoever dies, only its latest token may work."""
+        """Rotate an account repeatedly; after any kill, only its latest token may work."""
         with self.connect() as client:
             _wait_for_cluster(client)
             new = client.account_add("rotated", roles=["publisher"])["token"]
