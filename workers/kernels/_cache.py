@@ -1,7 +1,7 @@
 """The disk cache of kernels: one file per kernel and signature, named by all that its code depends on.
 
 Numba's own cache ignores changes in imported files, is tied to the installation's path, and refuses a
-read-only folder.
+read-only folder. It also loads what only compiling needs: each kernel's IR, and all of Numba's registries.
 """
 
 from __future__ import annotations
@@ -16,12 +16,16 @@ from typing import Any
 import llvmlite
 import numba
 import numpy as np
+from llvmlite import binding as llvm
+from llvmlite import ir
 from numba.core import caching, compiler, config, serialize, sigutils, types
 
 from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
 from pubsub_cluster.workers.kernels._sources import source_digest
 
 STORE = KernelStore(cache_roots())
+NUMBA_TESTED_MAX = (0, 68)
+"""This module and `_compiler` rely on internals of Numba, so a later release takes Numba's own route."""
 
 _VERSIONS = (numba.__version__, llvmlite.__version__, np.__version__, sys.implementation.cache_tag)
 _SETTINGS = ("BOUNDSCHECK", "OPT", "LOOP_VECTORIZE", "SLP_VECTORIZE", "DEBUGINFO_DEFAULT")
@@ -53,13 +57,34 @@ class KernelCache(caching.NullCache):
         content = STORE.read(self.file_name(sig, target_context))
         if content is None:
             return None
-        target_context.refresh()
-        return compiler.CompileResult._rebuild(target_context, *pickle.loads(content))
+        symbols, state = pickle.loads(content)
+        if symbols is None or not all(map(llvm.address_of_symbol, symbols)):
+            target_context.refresh()  # defines the rest of Numba's runtime
+        return compiler.CompileResult._rebuild(target_context, *state)
 
     def save_overload(self, sig: Any, cres: Any) -> None:
         """Store a compile result, unless it contains addresses of this process."""
         if not cres.library.has_dynamic_globals:
-            STORE.write(self.file_name(sig, cres.target_context), serialize.dumps(cres._reduce()))
+            STORE.write(self.file_name(sig, cres.target_context), serialize.dumps(_stored_form(cres)))
+
+
+def _stored_form(result: Any) -> tuple[list[str] | None, tuple[Any, ...]]:
+    """Return the external symbols of a compile result, if known, and the state to rebuild it from."""
+    if numba.version_info.short > NUMBA_TESTED_MAX:
+        return None, result._reduce()
+    (name, kind, (machine_code, _)), *rest = result._reduce()
+    module = result.library._final_module
+    # Other kernels link this one's `Helper`, so of its IR Numba needs only the names that it defines.
+    names, external = ir.Module(), []
+    for symbol in (*module.functions, *module.global_variables):
+        if symbol.name.startswith("llvm."):
+            continue
+        if symbol.is_declaration:
+            external.append(symbol.name)
+        elif symbol.name:
+            ir.GlobalVariable(names, ir.IntType(8), symbol.name).linkage = "internal"
+    bitcode = llvm.parse_assembly(str(names)).as_bitcode()
+    return external, ((name, kind, (machine_code, bitcode)), *rest)
 
 
 def _describe(argument: Any) -> object:

@@ -22,8 +22,6 @@ from pubsub_cluster.workers.compilation.progress import CompileProgress
 from pubsub_cluster.workers.kernels import _cache
 from pubsub_cluster.workers.kernels._passes import LeanLowering, MemoizedTyping
 
-NUMBA_TESTED_MAX = (0, 68)
-"""The pipelines below override internals of Numba, so a later release compiles with its own pipeline."""
 KERNELS: list[Kernel] = []
 """Every kernel that has been imported."""
 
@@ -53,7 +51,7 @@ def target_cpu() -> str:
 
 
 def _if_tested(pipeline: type) -> Any:
-    return pipeline if numba.version_info.short <= NUMBA_TESTED_MAX else compiler.Compiler
+    return pipeline if numba.version_info.short <= _cache.NUMBA_TESTED_MAX else compiler.Compiler
 
 
 class _HelperLibrary(codegen.JITCodeLibrary):

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import gc
+import os
+import subprocess
+import sys
 from collections import namedtuple
 from pathlib import Path
 from typing import Any
@@ -12,7 +15,7 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.workers.compilation.progress import INTERVAL_S, PREFIX, PROGRESS_VARIABLE, CompileProgress
-from pubsub_cluster.workers.compilation.store import KernelStore
+from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
@@ -68,18 +71,45 @@ def test_a_helper_is_compiled_once_for_all_constants() -> None:
         item(np.array([3, 4]), 0)
 
 
-@pytest.mark.parametrize("tested", [(0, 0), _compiler.NUMBA_TESTED_MAX])
+@pytest.mark.parametrize("tested", [(0, 0), _cache.NUMBA_TESTED_MAX])
 def test_bounds_are_checked_on_request_in_either_pipeline(
     tested: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     values = np.array([3, 4])
     assert kernel(first_two)(values) == 7  # this unchecked code must not be loaded below
     monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
-    monkeypatch.setattr(_compiler, "NUMBA_TESTED_MAX", tested)
+    monkeypatch.setattr(_cache, "NUMBA_TESTED_MAX", tested)
     monkeypatch.setitem(globals(), "item", leaf(item.py_func))
     assert kernel(first_two)(values) == 7
     with pytest.raises(IndexError):
         kernel(first_two)(values[:1])
+
+
+PROGRAM = """
+import sys
+import numpy as np
+from pubsub_cluster.workers.kernels import _cache, _compiler
+
+def second(values):
+    return {result}
+
+_cache.NUMBA_TESTED_MAX = {tested}
+second = _compiler.Kernel(second, dict(nopython=True, _nrt={allocates}))
+print(second(np.array([3, 4])), len(second.stats.cache_hits), "numba.np.linalg" in sys.modules)
+"""
+
+
+@pytest.mark.parametrize(
+    ("allocates", "tested", "loads_registries"),
+    [(False, (99, 0), False), (True, (99, 0), True), (False, (0, 0), True)],
+)
+def test_a_new_process_loads_numbas_registries_only_if_needed(allocates, tested, loads_registries, tmp_path):
+    program = tmp_path / "program.py"
+    result = "values.copy()[1]" if allocates else "values[1]"
+    program.write_text(PROGRAM.format(result=result, tested=tested, allocates=allocates))
+    environment = os.environ | {CACHE_VARIABLE: str(tmp_path / "cache")}
+    runs = [subprocess.check_output([sys.executable, program], env=environment, text=True) for _ in range(2)]
+    assert runs == ["4 0 True\n", f"4 1 {loads_registries}\n"]
 
 
 def test_reordered_tuple_fields_are_another_signature() -> None:
