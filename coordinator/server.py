@@ -376,6 +376,9 @@ class Coordinator:
     def _run_timers(self, now_s: float) -> None:
         """Run periodic work."""
         self.carry_out(self.scheduler.tick(now_s))
+        if not self._is_publishing(now_s):
+            rows = self.registry.catalogue.counts().rows
+            self.carry_out(self.scheduler.catch_up(rows, self.registry.version))
         self._report_ready()  # a resize may have removed the last worker that was starting
         self.delivery.tick(now_s)
         self.durable.tick(now_s)

@@ -42,6 +42,7 @@ from pubsub_cluster.workers.state import (
     Action,
     Configure,
     Forget,
+    IndexDelta,
     MapLayout,
     Match,
     SetSchema,
@@ -166,6 +167,10 @@ class WorkerLoop:
                 self._match(task)
             case WritePage():
                 self._write_page(action)
+            case IndexDelta(wire.CatchUp(generation, row_count, version)):
+                shard = self._setup.shard_idx, self._setup.shard_count
+                self._engine.catch_up(generation, row_count, shard, version)
+                self._heartbeat()  # these messages can keep `recv` from ever timing out
             case Configure(setup):
                 self._configure(setup)
             case SetSchema(schema):

@@ -92,6 +92,14 @@ class Task(msgspec.Struct, tag="task", frozen=True):
     sharing: Sharing = Sharing.NOBODY
 
 
+class CatchUp(msgspec.Struct, tag="catch_up", frozen=True):
+    """Coordinator: index the delta up to `row_count` now; no later task has an older version."""
+
+    generation: int
+    row_count: int
+    version: int
+
+
 class Continue(msgspec.Struct, tag="continue", frozen=True):
     """Coordinator: the page of this task is read; write the next one."""
 
@@ -177,7 +185,9 @@ class Heartbeat(msgspec.Struct, tag="heartbeat", frozen=True):
     """Worker: alive and idle."""
 
 
-ToWorker: TypeAlias = Setup | SchemaExtended | AttachLayout | DropLayout | Task | Continue | Forget | Shutdown
+ToWorker: TypeAlias = (
+    Setup | SchemaExtended | AttachLayout | DropLayout | Task | CatchUp | Continue | Forget | Shutdown
+)
 FromWorker: TypeAlias = (
     Hello
     | Ready

@@ -49,6 +49,13 @@ class Match:
 
 
 @dataclass(frozen=True, slots=True)
+class IndexDelta:
+    """Index new rows ahead of the next task, then send `Heartbeat`."""
+
+    message: wire.CatchUp
+
+
+@dataclass(frozen=True, slots=True)
 class WritePage:
     """Write page `page_idx` to the task's slot and send `Page`. `more` is true unless it is the last."""
 
@@ -70,7 +77,9 @@ class Stop:
     """Exit the loop."""
 
 
-Action: TypeAlias = Configure | SetSchema | MapLayout | UnmapLayout | Match | WritePage | Forget | Stop
+Action: TypeAlias = (
+    Configure | SetSchema | MapLayout | UnmapLayout | Match | IndexDelta | WritePage | Forget | Stop
+)
 
 
 @dataclass(slots=True)
@@ -107,6 +116,8 @@ class WorkerMachine:
         if isinstance(message, wire.Task):
             self._answers[message.task_id] = _Answer(message.slot_idx)
             return [Match(message)]
+        if isinstance(message, wire.CatchUp):
+            return [IndexDelta(message)]
         if isinstance(message, wire.Forget):
             known = self._answers.pop(message.task_id, None)
             return [] if known is None else [Forget(message.task_id)]

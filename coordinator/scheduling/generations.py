@@ -19,6 +19,8 @@ from pubsub_cluster.coordinator.scheduling.worker_pool import Worker
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.messages import Counts
 
+CATCH_UP_ROWS = 2_048  # a batch indexes fewer in about a millisecond
+
 
 @dataclass(slots=True)
 class Generation:
@@ -31,6 +33,7 @@ class Generation:
     partition_cost: list[float] = field(default_factory=list)
     catalogue: str = ""  # the segment whose rows it holds
     bound_batches: int = 0
+    announced_rows: int = 0  # of the last `CatchUp`
     assignments: dict[int, bytes] = field(
         default_factory=dict
     )  # the shard of each partition, by number of shards
@@ -98,6 +101,21 @@ class Generations:
         """There is a pending generation, and every ready worker has it mapped."""
         ready = [worker for worker in self.workers.values() if worker.ready]
         return bool(ready) and all(self.pending in worker.attached for worker in ready)
+
+    def catch_up(self, row_count: int, version: int) -> list[Instruction]:
+        """Have idle workers index new rows, so that the first batch after a pause does not wait for it."""
+        generation = self.generations[self.current]
+        # A batch in flight has an older version, for which a worker would have to rebuild its delta.
+        if not self.current or generation.bound_batches:
+            return []
+        if row_count < max(generation.announced_rows, generation.base_counts[0]) + CATCH_UP_ROWS:
+            return []
+        generation.announced_rows = row_count
+        message = wire.CatchUp(self.current, row_count, version)
+        ready = [
+            worker for worker in self.workers.values() if worker.ready and self.current in worker.attached
+        ]
+        return [SendWorker(worker.worker_idx, message) for worker in ready]
 
     def _await(self, generation: Generation, is_held: bool) -> list[Instruction]:
         """Ask all workers to map a new generation."""

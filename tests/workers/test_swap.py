@@ -104,6 +104,23 @@ def test_a_prepared_delta_answers_like_any_other() -> None:
     assert np.array_equal(engine.match(raw, 1, base_counts).rows, [0, 1, 2, 3])
 
 
+@pytest.mark.parametrize("version", [1, 2])
+def test_catching_up_keys_the_live_rows_and_changes_no_answer(version):
+    equal = [{"attr": "a", "op": "=", "value": value} for value in range(4)]
+    case = Case(equal)
+    engine = MatchEngine(case.reader, EMPTY_SCHEMA)
+    engine.attach_layout(1, build_layout(case.reader, case.writer.counts(), 1, None, 1))
+    case.add([*equal * 500, {"attr": "a", "op": ">", "value": 1}])
+    counts, keyed = case.writer.counts(), engine._generations[1].delta._keyed
+    engine.catch_up(1, counts.rows, (0, 1), 1)
+    assert keyed.clause_count == 2_000
+    case.writer.remove_many(range(4, 1_504), [2] * 1_500)
+    engine.catch_up(1, counts.rows, (0, 1), 2)
+    assert keyed.clause_count == 500
+    found = engine.match(raw_batch([{"a": (3,)}]), 1, counts, version=version)
+    assert sorted(found.rows) == [3, *range(7 if version == 1 else 1_507, 2_004, 4), 2_004]
+
+
 def test_a_catalogue_is_forgotten_with_the_last_generation_over_it(monkeypatch: pytest.MonkeyPatch) -> None:
     def mapped(name: str) -> Any:
         return SimpleNamespace(name=name, reader=None)

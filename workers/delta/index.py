@@ -114,6 +114,13 @@ class DeltaIndex:
             self._add_part()
         return is_complete
 
+    def catch_up(self, row_stop: int, shard: tuple[int, int], version: int) -> None:
+        """Bring the keyed rows up to date. Bitmaps are too expensive to build before a batch needs them."""
+        if self._keyed is not None:
+            self._extend(row_stop, shard, version)
+            self._prune_in = 0
+            self._prune(version)
+
     def _extend(
         self, row_stop: int, shard: tuple[int, int], version: int, rows_max: int | None = None
     ) -> bool:

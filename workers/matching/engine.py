@@ -138,6 +138,10 @@ class MatchEngine:
         delta = self._generations[generation].delta
         return delta.prepare(counts.rows, (shard_idx, shard_count), version, rows_max)
 
+    def catch_up(self, generation: int, row_count: int, shard: tuple[int, int], version: int) -> None:
+        """Index a generation's new rows while no events arrive; see `DeltaIndex.catch_up`."""
+        self._generations[generation].delta.catch_up(row_count, shard, version)
+
     def read(
         self,
         header: Mapping[str, Any],

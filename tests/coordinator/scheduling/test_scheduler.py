@@ -7,7 +7,7 @@ from collections import deque
 import msgspec
 import pytest
 
-from pubsub_cluster.coordinator.scheduling.generations import assign_partitions
+from pubsub_cluster.coordinator.scheduling.generations import CATCH_UP_ROWS, assign_partitions
 from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
@@ -40,6 +40,23 @@ def test_partitions_are_dealt_evenly() -> None:
     assert sorted(loads) == [8, 10]
     assert assign_partitions([], 3) == []
     assert assign_partitions([1.0], 3) == [0]
+
+
+def test_ready_workers_catch_up_while_no_batch_is_in_flight():
+    scheduler, counts = Scheduler(1, 2, 10.0), (100,) * 10
+    for worker_idx in (0, 1):
+        scheduler.worker_spawned(worker_idx, 0.0)
+        scheduler.worker_hello(worker_idx, SETUP, 0.0)
+    scheduler.worker_ready(0, 0.0)
+    rows = 100 + CATCH_UP_ROWS
+    assert scheduler.catch_up(rows, 7) == [], "without a layout nothing can be keyed"
+    scheduler.layout_built(1, "layout", counts, 1, [1.0])
+    scheduler.layout_attached(0, 1, 0.0)
+    assert scheduler.catch_up(rows - 1, 7) == []
+    assert scheduler.catch_up(rows, 7) == [SendWorker(0, wire.CatchUp(1, rows, 7))]
+    assert scheduler.catch_up(rows + 1, 8) == []
+    scheduler.batch_accepted((counts, 8, 0), 0, 0.0)
+    assert scheduler.catch_up(9 * rows, 9) == []
 
 
 def test_a_respawn_loop_backs_off() -> None:
