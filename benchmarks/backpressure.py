@@ -2,8 +2,8 @@
 
     python -m pubsub_cluster.benchmarks.backpressure [--subscriptions 1000000] [--keep]
 
-Events arrive at a third of the measured capacity. Each round has a quiet half and a half with changes.
-Before the rounds, changes run alone and then publishing resumes.
+Events arrive at a third of the measured capacity. Each round publishes three times: without changes, with
+changes that start at the same time, and after a pause in which changes ran alone.
 Replies are checked as in `benchmarks.churn`. ``--keep`` writes the CSV, the manual's table and its plot.
 """
 
@@ -22,17 +22,22 @@ from pubsub_cluster.benchmarks.churn import BATCH, CLIENTS, RATE, loaded_cluster
 from pubsub_cluster.benchmarks.cluster_level import rest
 from pubsub_cluster.benchmarks.open_loop import for_seconds
 from pubsub_cluster.benchmarks.timeline_report import Report, add_options
+from pubsub_cluster.client import Client
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
+from pubsub_cluster.language.arrays import F8
 
 WORKLOAD, SEED = "W0", 1
 CAPACITY_PASSES, CAPACITY_PASS_S = 3, 1.5
 RESUMING_S = 4.0
 LOAD_SHARE = 1 / 3
-TARGETS = {"batch p99, with changes / quiet": "<= 5", "changes in the slowest second": "> 0"}
+BUSY_PHASES = ("with changes", "after a pause")
+TARGETS = {f"batch p99, {name} / quiet": "<= 5" for name in BUSY_PHASES} | {
+    "changes in the slowest second": "> 0"
+}
 
 
 def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
-    """Run the rounds, each half for `seconds`."""
+    """Run the rounds, each phase for `seconds`."""
     report = Report("backpressure", WORKLOAD, subscriptions, SEED, TARGETS)
     with loaded_cluster(WORKLOAD, subscriptions, RATE, SEED) as (cluster, client, publisher, _):
         capacity = [publisher.full_speed(CAPACITY_PASS_S)[0] for _ in range(CAPACITY_PASSES)]
@@ -43,7 +48,7 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
             for number in range(CLIENTS)
         ]
 
-        def publish(name: str, seconds: float = seconds) -> timeline.Phase:
+        def publish(name: str) -> timeline.Phase:
             phase = timeline.watch(
                 name, cluster, rate, lambda: publisher.on_schedule(rate, for_seconds(seconds))
             )
@@ -51,26 +56,43 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
             return phase
 
         with contextlib.closing(Changers(tasks)) as changers:
-            with changers.at_work({}):
-                before = timeline.reading(client)
-                time.sleep(seconds / 4)
-                after = timeline.reading(client, before["at_s"])
-                publish("resuming", RESUMING_S)
-            report.add("changes without events", "/s", (after["version"] - before["version"]) / after["at_s"])
             for _ in range(rounds):
-                for _ in range(2):  # the last removals trigger a build, and then a compaction
-                    time.sleep(RECLAIM_REST_S)
-                    rest(client)
+                _settle(client)
                 quiet = publish("quiet")
                 with changers.at_work({}, lead_s=0.0):
-                    busy = publish("with changes")
-                p99 = [float(np.percentile(phase.latency_ms, 99)) for phase in (quiet, busy)]
-                changes = float(busy.per_second("version").mean())
-                note(f"p99 {p99[0]:.1f} ms quiet, {p99[1]:.1f} ms with {changes:,.0f} changes/s")
-                report.add("batch p99, with changes / quiet", "", p99[1] / p99[0])
-                report.add("changes with events", "/s", changes)
-                report.add("changes in the slowest second", "/s", busy.per_second("version").min())
+                    together = publish("with changes")
+                _settle(client)
+                with changers.at_work({}):
+                    report.add("changes without events", "/s", _change_rate(client, seconds / 4))
+                    resumed = publish("after a pause")
+                report.add("batch p99, resuming", "ms", _p99(resumed.latency_ms[resumed.due_s < RESUMING_S]))
+                for busy in (together, resumed):
+                    ratio, changes = (
+                        _p99(busy.latency_ms) / _p99(quiet.latency_ms),
+                        busy.per_second("version"),
+                    )
+                    note(f"{busy.name}: {ratio:.1f} times the quiet p99, {changes.mean():,.0f} changes/s")
+                    report.add(f"batch p99, {busy.name} / quiet", "", ratio)
+                    report.add("changes with events", "/s", float(changes.mean()))
+                    report.add("changes in the slowest second", "/s", changes.min())
     return report
+
+
+def _settle(client: Client) -> None:
+    for _ in range(2):  # the last removals trigger a build, and then a compaction
+        time.sleep(RECLAIM_REST_S)
+        rest(client)
+
+
+def _change_rate(client: Client, seconds: float) -> float:
+    before = timeline.reading(client)
+    time.sleep(seconds)
+    after = timeline.reading(client, before["at_s"])
+    return (after["version"] - before["version"]) / after["at_s"]
+
+
+def _p99(latency_ms: F8) -> float:
+    return float(np.percentile(latency_ms, 99))
 
 
 def main() -> int:

@@ -110,9 +110,9 @@ BLOCKS: dict[str, Callable[[], str]] = {
             **{
                 f"batch {percentile}, {phase}": f"batch {percentile}, {phase}, ms"
                 for percentile in ("p50", "p99")
-                for phase in ("quiet", "with changes")
+                for phase in ("quiet", "with changes", "after a pause")
             },
-            **_as_named("batch p99, with changes / quiet"),
+            **_as_named("batch p99, with changes / quiet", "batch p99, after a pause / quiet"),
             "batch p99, resuming": "batch p99, resuming, ms",
         },
     ),
