@@ -13,9 +13,11 @@ DEFAULTS = {
         "auto.offset.reset": "earliest",
         "auto.commit.interval.ms": "1000",
         "fetch.queue.backoff.ms": "10",  # librdkafka's one second starves a fast consumer
+        "queued.max.messages.kbytes": "8192",
     },
     "producer": {
         "enable.idempotence": "true",
+        "linger.ms": "25",  # longer than writing one batch takes, so that it needs few requests
         "message.max.bytes": "1000000",
         "partitioner": "murmur2_random",  # as Java clients do
         "queue.buffering.max.kbytes": "65536",
