@@ -6,13 +6,14 @@ import argparse
 import gc
 import sys
 import time
+from pathlib import Path
 
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Settings
 from pubsub_cluster.benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.peers.report import CSV, figures_of
-from pubsub_cluster.benchmarks.peers.systems import ENGINE, RULER_VARIANTS, SYSTEMS, configure
+from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, RULER_VARIANTS, SYSTEMS, configure
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 
 DEFAULT_RUNS = (*WORKLOADS, "W0:1000000", "NESTED:1000000")
@@ -35,6 +36,12 @@ def _run_spec(text: str) -> tuple[str, int]:
     return name, _positive(size) if size else WORKLOADS[name].rules
 
 
+def _checkout(text: str) -> Path:
+    if not Path(text, "benchmarks", "peers", "driver.py").is_file():
+        raise argparse.ArgumentTypeError(f"{text!r} is not a checkout that has this benchmark")
+    return Path(text)
+
+
 def _parser() -> argparse.ArgumentParser:
     usual = Settings()
     parser = argparse.ArgumentParser(prog="python -m pubsub_cluster.benchmarks.peers", description=__doc__)
@@ -47,6 +54,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--rounds", type=_positive, default=usual.rounds, help="timed rounds (%(default)s)")
     add("--loads", type=_positive, help="loads of engine and event-ruler (3 on SERVICE, otherwise 1)")
     add("--load-budget", type=_positive, default=usual.load_budget_s, help="seconds per peer (%(default)s)")
+    add("--baseline", type=_checkout, metavar="CHECKOUT", help="also run its engine and cluster")
     add("--keep", action="store_true", help=f"replace these runs in benchmarks/results/{CSV}.csv")
     return parser
 
@@ -55,6 +63,8 @@ def _compare(name: str, size: int, options: argparse.Namespace) -> None:
     is_large = size > PEER_RULES_MAX
     names = dict.fromkeys(options.system or ((ENGINE,) if is_large else SYSTEMS))
     systems = [configure(system, name) for system in names]
+    if options.baseline:
+        systems += [one.of_checkout(options.baseline) for one in systems if one.name in BASELINES]
     loads = options.loads or LOADS.get((name, size), 1)
     comparison = Comparison(WORKLOADS[name], size, Settings(options.rounds, loads, options.load_budget))
     figures = list(figures_of(name, size, comparison.run(systems)))

@@ -16,7 +16,7 @@ import orjson
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.peers.contender import Answers, Contender
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, RULER, System
+from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, RULER, System
 from pubsub_cluster.benchmarks.peers.workloads import Workload
 
 SEED = 1
@@ -77,15 +77,15 @@ class Comparison:
                     for key, value in self._round(command, contenders).items():
                         self._samples[key].append(value)
             for one in contenders:
-                if one.system.name == CLUSTER:
-                    self._samples[CLUSTER, "fallback events"] = [one.process.call("fallbacks")]
+                if one.system.is_cluster:
+                    self._samples[one.system.name, "fallback events"] = [one.process.call("fallbacks")]
         return dict(self._samples)
 
     def _start(self, system: System, events: list[bytes], cleanup: contextlib.ExitStack) -> Contender | None:
         """Load a system, in a new process each time; return the last one, or None if it ran out of time."""
         name, rules, samples = system.name, self._oracle.rules, self._samples
         contender = None
-        for _ in range(self._settings.loads if name in (ENGINE, RULER) else 1):
+        for _ in range(self._settings.loads if name in (ENGINE, BASELINES[ENGINE], RULER) else 1):
             sys.stderr.write(f"  loading {name}\n")
             if contender is not None:
                 contender.process.close()
@@ -121,7 +121,7 @@ class Comparison:
             if new_rules:
                 cost, answers = one.change(first, new_rules, events)
             else:
-                limit = CLUSTER_SINGLES if (name, command) == (CLUSTER, "single") else None
+                limit = CLUSTER_SINGLES if one.system.is_cluster and command == "single" else None
                 cost, answers = one.match(command, events[:limit])
             check(name, answers, expected, one.unsupported)
             if not one.unsupported:  # beyond the oracle's events, the systems check each other

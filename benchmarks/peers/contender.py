@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from pubsub_cluster.benchmarks.peers.process import UNLIMITED_S, Cost, DriverProcess
 from pubsub_cluster.benchmarks.peers.rules import Rule
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER, System
+from pubsub_cluster.benchmarks.peers.systems import System
 
 TURN_BUDGET_S = 0.4
 REHEARSAL_RULES, REHEARSAL_BUDGET_S = 10_000, 1.0
@@ -24,7 +24,7 @@ class Contender:
 
     def load(self, rules: list[Rule], events: list[bytes], budget_s: float) -> Cost:
         """Time loading the rules, after a rehearsal on a throwaway matcher that gets the code compiled."""
-        if self.system.name != CLUSTER:  # a cluster warms itself up before it is ready
+        if not self.system.is_cluster:  # a cluster warms itself up before it is ready
             self._rehearse(rules, events)
         self.process.call("new")
         self._put_rules(enumerate(rules))

@@ -6,7 +6,7 @@ import statistics
 from collections.abc import Iterator
 
 from pubsub_cluster.benchmarks.peers.comparison import ORJSON, SEED, Samples
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, QUAMINA, RULER, SYSTEMS
+from pubsub_cluster.benchmarks.peers.systems import BASELINES, CLUSTER, ENGINE, QUAMINA, RULER, SYSTEMS
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.record import Figure, range_of, rounded
 from pubsub_cluster.benchmarks.tables import markdown_table
@@ -39,6 +39,7 @@ RATIOS = {
     (ENGINE, RULER, "load"): "load rate",
     (ENGINE, RULER, "change"): "time of subscribe then match",
 }
+BASELINE_RATIOS = [(*pair, quantity) for pair in BASELINES.items() for quantity in COLUMNS]
 Line = dict[str, str]
 Run = dict[str, Line]
 """The CSV lines of one workload and size, by figure."""
@@ -52,7 +53,7 @@ def figures_of(workload: str, size: int, samples: Samples) -> Iterator[Figure]:
 
     for (system, quantity), values in samples.items():
         yield figure(f"{system}, {quantity}", values, UNITS.get(quantity, ""))
-    for top, bottom, quantity in RATIOS:
+    for top, bottom, quantity in (*RATIOS, *BASELINE_RATIOS):
         pairs = zip(samples.get((top, quantity), ()), samples.get((bottom, quantity), ()), strict=False)
         if ratios := [a / b for a, b in pairs]:
             yield figure(f"{top} / {bottom}, {quantity}", ratios, "")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 from pubsub_cluster.benchmarks.peers import fetch, rules
@@ -14,6 +15,7 @@ RULER_VARIANTS = tuple(
     f"{RULER}:{options}"
     for options in ("default", "reuse", "unstructured", "reuse+unstructured", "flat", "reuse+flat")
 )
+BASELINES = {ENGINE: "baseline engine", CLUSTER: "baseline cluster"}
 RULER_BEST = {"SERVICE": "reuse+unstructured", "WEBHOOKS-WIDE": "default"}
 """The variant that matches fastest, where it is not ``unstructured``; ``--survey`` compares them."""
 SELECTIVE_KEY = {"SERVICE": "service", "WEBHOOKS": "repository", "WEBHOOKS-WIDE": "repository"}
@@ -27,6 +29,16 @@ class System(NamedTuple):
     command: tuple[str, ...]
     spell: Callable[[rules.Rule], bytes | None] = rules.expression
     renamed_key: str = ""
+
+    @property
+    def is_cluster(self) -> bool:
+        """Whether it is a cluster, of this checkout or another."""
+        return self.command[-1] == CLUSTER
+
+    def of_checkout(self, checkout: Path) -> System:
+        """Return `ENGINE` or `CLUSTER` as another checkout of this project has it."""
+        command = ("env", f"PYTHONPATH={checkout.resolve()}", *self.command)
+        return self._replace(name=BASELINES[self.name], command=command)
 
     def adapt(self, document: bytes) -> bytes:
         """Rename the selective key of a pattern or event so that it sorts first."""

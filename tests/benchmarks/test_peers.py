@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import subprocess
 import sys
 from pathlib import Path
 from random import Random
@@ -25,6 +26,16 @@ DIGESTS = {"W0": "95de4884fc6f", "SERVICE": "7ac6a591c880", "NESTED": "edd33fad6
 def compare(*systems: System) -> Samples:
     workload = workloads.WORKLOADS["NESTED"]._replace(events=1_200)
     return Comparison(workload, 3_000, Settings(rounds=2, loads=1, warm_up_s=0)).run(systems)
+
+
+def test_a_baseline_runs_the_other_checkout(tmp_path):
+    (tmp_path / "pubsub_cluster").mkdir()
+    (tmp_path / "pubsub_cluster" / "__init__.py").write_text("raise SystemExit(42)")
+    baseline = configure(CLUSTER, "NESTED").of_checkout(tmp_path)
+    assert baseline.is_cluster
+    assert subprocess.call(baseline.command, cwd=tmp_path.parent, stdin=subprocess.DEVNULL) == 42
+    *_, ratio = report.figures_of("NESTED", 1, {(CLUSTER, "batch"): [3.0], (baseline.name, "batch"): [2.0]})
+    assert (ratio.figure, ratio.value) == ("cluster / baseline cluster, batch", 1.5)
 
 
 @pytest.mark.parametrize("name", DIGESTS)
