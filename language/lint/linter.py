@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 from itertools import islice
 from typing import Any
 
@@ -34,6 +35,7 @@ FINDINGS_MAX = 5
 """For one expression; bounds the size of replies."""
 # The linter runs in the coordinator's event loop, so it checks huge, generated expressions only in part.
 PREDICATES_MAX, NAMES_CHECKED_MAX, TEXT_BYTES_MAX = 512, 64, 32_768
+SPANS_MAX = 4_096  # cached; a span is larger than its predicate
 CLEAN_MAX = 16_384
 CLEAN_SIZE_BYTES_MAX = 1_024
 
@@ -54,7 +56,7 @@ class Linter:
         self._vocabulary: Vocabulary | None = None
         # By predicate number in the vocabulary:
         self._attributes: list[str | None] = []  # None for a suspect predicate
-        self._spans: list[rules.Span | None] = []
+        self._span: Callable[[int], rules.Span | None]
         self._findings: dict[int, Finding] = {}
         self._clean: set[Predicate] = set()
 
@@ -72,7 +74,7 @@ class Linter:
             if None in names:
                 found = _first(self._of_conjunction(form, expression))
             elif len(names) < len(form.numbers):
-                finding = rules.contradiction(map(self._spans.__getitem__, form.numbers))
+                finding = rules.contradiction(map(self._span, form.numbers))
                 found = [finding] if finding else ()
         else:
             found = _first(self._of_normal_form(form, expression))
@@ -82,11 +84,12 @@ class Linter:
 
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
-            self._vocabulary, self._attributes, self._spans, self._findings = vocabulary, [], [], {}
+            self._vocabulary, self._attributes, self._findings = vocabulary, [], {}
+            predicates, schema = vocabulary.predicates, self.schema
+            self._span = lru_cache(SPANS_MAX)(lambda number: rules.span_of(predicates[number], schema))
         for predicate in vocabulary.predicates[len(self._attributes) :]:
             if finding := rules.constant_finding(predicate, self.schema):
                 self._findings[len(self._attributes)] = finding
-            self._spans.append(rules.span_of(predicate, self.schema))
             self._attributes.append(
                 None if finding or rules.has_doubtful_name(predicate) else predicate.attribute
             )
@@ -102,7 +105,7 @@ class Linter:
                 yield self._findings[number]
             elif self._attributes[number] is None:
                 yield from self._of_predicates([form.vocabulary.predicates[number]], expression)
-        yield rules.contradiction(map(self._spans.__getitem__, form.numbers))
+        yield rules.contradiction(map(self._span, form.numbers))
 
     def _of_normal_form(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
         predicates = form.predicates[:PREDICATES_MAX]
