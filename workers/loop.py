@@ -167,10 +167,8 @@ class WorkerLoop:
                 self._match(task)
             case WritePage():
                 self._write_page(action)
-            case IndexDelta(wire.CatchUp(generation, row_count, version)):
-                shard = self._setup.shard_idx, self._setup.shard_count
-                self._engine.catch_up(generation, row_count, shard, version)
-                self._heartbeat()  # these messages can keep `recv` from ever timing out
+            case IndexDelta(message):
+                self._catch_up(message)
             case Configure(setup):
                 self._configure(setup)
             case SetSchema(schema):
@@ -236,6 +234,11 @@ class WorkerLoop:
         self._engine = _engine(catalogue.reader, self._schema, limits, self._setup.engine)
         self._engine.warm_up()
         catalogue.visibility.warm_up()
+
+    def _catch_up(self, message: wire.CatchUp) -> None:
+        shard = self._setup.shard_idx, self._setup.shard_count
+        self._engine.catch_up(message.generation, message.row_count, shard, message.version)
+        self._send(wire.Heartbeat())  # these messages can keep `recv` from ever timing out
 
     def _match(self, task: wire.Task) -> None:
         self._counters.begin(task.task_id)  # lets the coordinator attribute a crash to this task

@@ -243,6 +243,8 @@ class Scheduler(Generations):
         worker.attached.add(number)
         worker.heard_at_s = now_s
         worker.record(now_s, f"attached {number}")
+        if number == self.current:  # a new or restarted worker has to catch up too
+            self.generations[number].announced_rows = 0
         return self._advance() + self._retire() + self._schedule(now_s)
 
     def release_held(self) -> list[Instruction]:

@@ -104,7 +104,7 @@ def test_a_prepared_delta_answers_like_any_other() -> None:
     assert np.array_equal(engine.match(raw, 1, base_counts).rows, [0, 1, 2, 3])
 
 
-@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("version", [1, 1_501])
 def test_catching_up_keys_the_live_rows_and_changes_no_answer(version):
     equal = [{"attr": "a", "op": "=", "value": value} for value in range(4)]
     case = Case(equal)
@@ -114,8 +114,8 @@ def test_catching_up_keys_the_live_rows_and_changes_no_answer(version):
     counts, keyed = case.writer.counts(), engine._generations[1].delta._keyed
     engine.catch_up(1, counts.rows, (0, 1), 1)
     assert keyed.clause_count == 2_000
-    case.writer.remove_many(range(4, 1_504), [2] * 1_500)
-    engine.catch_up(1, counts.rows, (0, 1), 2)
+    case.writer.remove_many(range(4, 1_504), range(2, 1_502))
+    engine.catch_up(1, counts.rows, (0, 1), 1_501)
     assert keyed.clause_count == 500
     found = engine.match(raw_batch([{"a": (3,)}]), 1, counts, version=version)
     assert sorted(found.rows) == [3, *range(7 if version == 1 else 1_507, 2_004, 4), 2_004]

@@ -16,7 +16,7 @@ from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers.delta.bitmaps import BitmapPart
 from pubsub_cluster.workers.delta.direct import GAVE_UP, DirectRows
-from pubsub_cluster.workers.delta.keyed import KeyedRows
+from pubsub_cluster.workers.delta.keyed import PRUNE_SHARE, KeyedRows
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -47,6 +47,7 @@ class DeltaIndex:
         self._parts: list[BitmapPart] = []  # of the oldest unkeyed rows
         self._steps_until_build = PART_BUILD_STEPS
         self._prune_in = PRUNE_INTERVAL
+        self._scanned_version = 0
 
     def match(
         self,
@@ -116,9 +117,12 @@ class DeltaIndex:
 
     def catch_up(self, row_stop: int, shard: tuple[int, int], version: int) -> None:
         """Bring the keyed rows up to date. Bitmaps are too expensive to build before a batch needs them."""
-        if self._keyed is not None:
-            self._extend(row_stop, shard, version)
-            self._prune_in = 0
+        if self._keyed is None:
+            return
+        self._extend(row_stop, shard, version)
+        # Looking for removed rows reads all rows, so wait for enough changes to make that worthwhile.
+        if version - self._scanned_version >= PRUNE_SHARE * self._keyed.clause_count:
+            self._scanned_version, self._prune_in = version, 0
             self._prune(version)
 
     def _extend(

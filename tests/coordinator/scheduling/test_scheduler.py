@@ -55,6 +55,9 @@ def test_ready_workers_catch_up_while_no_batch_is_in_flight():
     assert scheduler.catch_up(rows - 1, 7) == []
     assert scheduler.catch_up(rows, 7) == [SendWorker(0, wire.CatchUp(1, rows, 7))]
     assert scheduler.catch_up(rows + 1, 8) == []
+    scheduler.worker_ready(1, 0.0)
+    scheduler.layout_attached(1, 1, 0.0)
+    assert SendWorker(1, wire.CatchUp(1, rows, 8)) in scheduler.catch_up(rows, 8)
     scheduler.batch_accepted((counts, 8, 0), 0, 0.0)
     assert scheduler.catch_up(9 * rows, 9) == []
 
