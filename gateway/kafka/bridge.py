@@ -23,7 +23,7 @@ from pubsub_cluster.gateway.kafka.records import Outgoing, dead_letter, document
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.language.errors import ForbiddenError, PubSubError
 
-BATCHES_PENDING_MAX = 32
+BATCHES_PENDING_MAX = 128  # more than the cluster can answer within the producer's `linger.ms`
 STOP_S_MAX = 10.0
 WARNING_INTERVAL_S = 10.0
 # The consumer recovers from these by itself. Others, such as undecodable data, could make it skip records.
