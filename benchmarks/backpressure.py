@@ -73,8 +73,9 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
                     )
                     note(f"{busy.name}: {ratio:.1f} times the quiet p99, {changes.mean():,.0f} changes/s")
                     report.add(f"batch p99, {busy.name} / quiet", "", ratio)
-                    report.add("changes with events", "/s", float(changes.mean()))
-                    report.add("changes in the slowest second", "/s", changes.min())
+                    report.add(f"change rate, {busy.name}", "/s", float(changes.mean()))
+    slowest = min(one.per_second("version").min() for one in report.phases if one.name in BUSY_PHASES)
+    report.add("changes in the slowest second", "/s", slowest)
     return report
 
 

@@ -24,7 +24,7 @@ from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.coordinator.activity.recorder import TAIL_IDLE_S
 
-ROUNDS, ROUND_S, LOAD_STEP, BATCH_EVENTS = 5, 4.0, 50_000, 1_000
+ROUNDS, ROUND_S, LOAD_STEP, BATCH_EVENTS = 25, 4.0, 50_000, 1_000
 
 
 class Tabs:
@@ -112,6 +112,10 @@ def main(subscription_count: int = 1_000_000) -> None:
                 values = [result[name] for result in results]
                 spread = f"{min(values):,.1f} to {max(values):,.1f}"
                 print(f"{name}, {state}: {statistics.median(values):,.1f} ({spread})")
+        shares = [100 * b["events/s"] / a["events/s"] for a, b in zip(*rounds.values(), strict=True)]
+        print(
+            f"open as % of closed: {statistics.median(shares):.1f} ({min(shares):.1f} to {max(shares):.1f})"
+        )
         scanned = tabs.get("/console/search?query=absent")["scanned"]
         print(f"a search without hits reads {scanned:,} subscriptions")
 

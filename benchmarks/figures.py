@@ -105,7 +105,8 @@ BLOCKS: dict[str, Callable[[], str]] = {
         {
             "capacity": "capacity without changes, events/s",
             "changes without events": "changes/s without events",
-            "changes with events": "changes/s sustained beside events",
+            "change rate, with changes": "changes/s sustained beside events",
+            "change rate, after a pause": "changes/s beside events, after a pause",
             **_as_named("changes in the slowest second"),
             **{
                 f"batch {percentile}, {phase}": f"batch {percentile}, {phase}, ms"

@@ -78,7 +78,10 @@ def _compare(name: str, size: int, options: argparse.Namespace) -> None:
 
 def main() -> int:
     """Run the selected comparisons. A failed one records nothing, and the others still run."""
-    options = _parser().parse_args()
+    parser = _parser()
+    options = parser.parse_args()
+    if options.baseline and (options.keep or BASELINES.keys().isdisjoint(options.system or SYSTEMS)):
+        parser.error("--baseline needs the system engine or cluster, and cannot be combined with --keep")
     gc.disable()  # scanning millions of rules would slow the run down and inflate the time of orjson.loads
     status = 0
     for name, size in options.runs or map(_run_spec, DEFAULT_RUNS):
