@@ -108,7 +108,7 @@ class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
     """Coordinator: build `generation` from this catalogue as of (counts, version), merging the delta.
 
     With an `epoch`, first compact the catalogue, dropping rows removed by `version` or expired by `now_us`.
-    With `can_wait`, build at the lowest CPU priority.
+    With `can_wait`, build at the lowest CPU priority. With `has_drifted`, choose the tables from scratch.
     """
 
     generation: int
@@ -118,6 +118,7 @@ class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
     epoch: int = 0
     now_us: int = INT64_MIN
     can_wait: bool = False
+    has_drifted: bool = False
 
 
 class Built(msgspec.Struct, tag="built", frozen=True):

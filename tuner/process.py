@@ -218,7 +218,7 @@ class TunerLoop:
                 self._events.decoded(catalogue, counts) if self._imported is None else self._imported,
                 request.generation,
                 partition_count=self._setup.partition_count,
-                configuration=self._live.configure,
+                configuration=functools.partial(self._live.configure, has_drifted=request.has_drifted),
                 constants=self._constants,
             )
             built_s = time.perf_counter()

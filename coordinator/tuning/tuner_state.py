@@ -123,10 +123,11 @@ class TunerState:
         self.building = Build(self.next_generation, reason, now_s, epoch)
         self.next_generation += 1
         self.next_epoch += bool(epoch)
+        has_drifted = self.policy.drift.needs_build
         self.policy.started()
         named = self.building.generation, tuple(counts), version, catalogue.name
         # A retry is urgent: the failure may have been CPU starvation.
-        return wire.BuildLayout(*named, epoch, now_us, reason in CAN_WAIT and not self.failures)
+        return wire.BuildLayout(*named, epoch, now_us, reason in CAN_WAIT and not self.failures, has_drifted)
 
     def built(self, message: wire.Built, now_s: float) -> None:
         """Record a completed build."""

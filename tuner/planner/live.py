@@ -2,7 +2,8 @@
 
 The greedy algorithm chooses the first tables. After that `tuner.planner.dynamic` tracks changes to clauses
 and statistics. Its atoms are catalogue predicates, so it is independent of any layout's numbering. The greedy
-algorithm runs again when most clauses are new or the event sample has grown substantially.
+algorithm runs again when most clauses are new, the event sample has grown substantially, or events have
+become much more expensive.
 
 Tracking is off if tables use cells (which every layout redefines) or would need too much memory. The greedy
 choice then stays until enough clauses are new or the estimates drift. Tracking is also off while tables are
@@ -122,7 +123,11 @@ class LiveTables:
         return LiveTables(self.choice, clause_count - self._next)
 
     def configure(
-        self, work: BuildInput, constants: CostConstants | None, max_bytes: int | None
+        self,
+        work: BuildInput,
+        constants: CostConstants | None,
+        max_bytes: int | None,
+        has_drifted: bool = False,
     ) -> Configuration:
         """Return the tables of the next layout.
 
@@ -133,6 +138,9 @@ class LiveTables:
             Measured on this machine.
         max_bytes : int, optional
             Size limit for the greedy algorithm.
+        has_drifted : bool
+            Events cost much more than expected. Repairing the tables would take longer than choosing new
+            ones, and tends to lengthen their keys.
         """
         self.decisions, self.reason = [], ""
         if self.frozen is not None:
@@ -143,7 +151,7 @@ class LiveTables:
             new_count = int(np.count_nonzero(clause >= self._next))
         self._next = max(int(clause.max(initial=-1)) + 1, self._next)
         atoms = _atoms_of(work, 0 if self._atoms is None else len(self._atoms.present))
-        self.reason = self._why_greedy(work, atoms, new_count)
+        self.reason = "events have changed" if has_drifted else self._why_greedy(work, atoms, new_count)
         self._came = None
         if self.reason or self.choice is None:
             return self._choose(work, atoms, constants, max_bytes)

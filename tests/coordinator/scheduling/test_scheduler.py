@@ -89,6 +89,18 @@ def test_builds_that_fail_again_and_again_are_tried_again() -> None:
     assert desk.policy.reclaim_from_s == 600.0
 
 
+def test_only_the_first_build_after_a_drift_replans():
+    tuner, catalogue = (
+        TunerState(Owner("c", 1, 1), RebuildPolicy(30.0), ready=True),
+        CatalogueWriter.in_memory(1),
+    )
+    for second, cost_ratio in enumerate([1.0] * 3 + [5.0] * 3):
+        tuner.observed(cost_ratio, second)
+    for expected in (True, False):
+        tuner.building, tuner.policy.asked = None, True
+        assert tuner.fold(catalogue, 0, 0, False, 10.0).has_drifted is expected
+
+
 def test_live_rows_are_counted_or_estimated() -> None:
     """A few thousand exactly, many evenly."""
     columns = CatalogueWriter.in_memory(200_000).columns

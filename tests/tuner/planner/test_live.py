@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import threading
 from types import SimpleNamespace
@@ -222,6 +223,17 @@ def test_tables_that_nothing_is_followed_from_stay_until_much_is_new(monkeypatch
     builds.sample = sample_of(*(WORKLOAD.events(400, False, first=first) for first in range(0, 4_000, 400)))
     builds.next()
     assert live.reason == "the sample of events is much better"
+
+
+def test_a_drift_replans_tables_unless_they_are_frozen():
+    builds, fresh = Builds(LiveTables()), Builds(LiveTables())
+    live, before = builds.live, builds.next()
+    live.configure = functools.partial(live.configure, has_drifted=True)
+    builds.sample = fresh.sample = sample_of(WORKLOAD.events(400, True))
+    live.frozen = live.choice.tables
+    assert builds.next() == before and live.reason == ""
+    live.frozen = None
+    assert builds.next() == fresh.next() and live.reason == "events have changed"
 
 
 def test_tables_outlive_an_epoch() -> None:
