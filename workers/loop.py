@@ -238,6 +238,7 @@ class WorkerLoop:
     def _catch_up(self, message: wire.CatchUp) -> None:
         shard = self._setup.shard_idx, self._setup.shard_count
         self._engine.catch_up(message.generation, message.row_count, shard, message.version)
+        self._count_busy(now_us())
         self._send(wire.Heartbeat())  # these messages can keep `recv` from ever timing out
 
     def _match(self, task: wire.Task) -> None:

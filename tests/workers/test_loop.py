@@ -82,12 +82,13 @@ def test_a_worker_is_heard_of_while_it_makes_a_swap_ready(monkeypatch: Any) -> N
 def test_a_worker_that_only_catches_up_still_sends_heartbeats(monkeypatch):
     loop, calls = WorkerLoop("inproc://nobody", 0, None), []
     monkeypatch.setattr(loop, "_send", calls.append)
+    loop._counters = SimpleNamespace(add=lambda name, _: calls.append(name))
     loop._setup, loop._engine = SETUP, SimpleNamespace(catch_up=lambda *arguments: calls.append(arguments))
     loop._machine.receive(SETUP)
     for action in loop._machine.receive(wire.decode_to_worker(wire.encode(wire.CatchUp(3, 5_000, 7)))):
         loop._do(action)
     loop._context.destroy(linger=0)
-    assert calls == [(3, 5_000, (0, 1), 7), wire.Heartbeat()]
+    assert calls == [(3, 5_000, (0, 1), 7), "busy_us", wire.Heartbeat()]
 
 
 def test_a_layout_that_cannot_be_mapped_is_said_and_the_worker_goes_on(monkeypatch: Any) -> None:
