@@ -7,6 +7,7 @@ distinguishes an invalid request from a cluster failure.
 
 from __future__ import annotations
 
+import functools
 import json
 from typing import Any, ClassVar, Self
 
@@ -43,6 +44,10 @@ class PubSubError(Exception):
         self.fields = fields
         super().__init__(condition)
 
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        _by_code.cache_clear()
+
     def __str__(self) -> str:
         parts = [self.condition]
         if self.seen is not None:
@@ -71,6 +76,17 @@ class PubSubError(Exception):
             body["remedy"] = self.remedy
         body.update((name, _plain(value)) for name, value in self.fields.items())
         return body
+
+
+@functools.cache
+def _by_code() -> dict[str, type[PubSubError]]:
+    found: dict[str, type[PubSubError]] = {}
+    queue: list[type[PubSubError]] = [PubSubError]
+    while queue:
+        kind = queue.pop()
+        found[kind.code] = kind
+        queue.extend(kind.__subclasses__())
+    return found
 
 
 class CallerError(PubSubError):
@@ -218,16 +234,6 @@ def error_from_dict(body: dict[str, Any]) -> PubSubError:
         remedy=body.get("remedy"),
         **rest,
     )
-
-
-def _by_code() -> dict[str, type[PubSubError]]:
-    found: dict[str, type[PubSubError]] = {}
-    queue: list[type[PubSubError]] = [PubSubError]
-    while queue:
-        kind = queue.pop()
-        found[kind.code] = kind
-        queue.extend(kind.__subclasses__())
-    return found
 
 
 def _plain(value: Any, depth: int = 0) -> Any:
