@@ -20,6 +20,7 @@ from pubsub_cluster.gateway.api.listening import Feeds
 from pubsub_cluster.gateway.api.models import Problem
 from pubsub_cluster.gateway.console.routes import router as console_router
 from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
 from pubsub_cluster.language.errors import CallerError
@@ -58,8 +59,9 @@ def create_app(data_dir: Path) -> FastAPI:
     app.state.data_dir = data_dir
     app.state.callers = Callers(data_dir)
     app.state.feeds = Feeds()
+    app.state.drain = Drain()
     app.state.evaluation_lock = asyncio.Lock()
-    app.add_middleware(GatewayMiddleware, callers=app.state.callers)
+    app.add_middleware(GatewayMiddleware, callers=app.state.callers, drain=app.state.drain)
     for kind in (HTTPException, RequestValidationError):
         app.add_exception_handler(kind, handle_framework_error)
     for module in (events, subscriptions, notifications, checks, operations):

@@ -17,7 +17,6 @@ from pubsub_cluster.language.user_warnings import PubSubWarning
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import tie_to_parent
 
-DRAIN_S_MAX = 1
 SWITCH_INTERVAL_S = 0.0005  # how long a preview's thread may keep the event loop waiting
 
 
@@ -28,6 +27,7 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
 
     from pubsub_cluster.gateway.app import create_app
     from pubsub_cluster.gateway.http.connections import IDLE_S_MAX, LimitedProtocol
+    from pubsub_cluster.gateway.http.draining import SHUTDOWN_S_MAX
     from pubsub_cluster.system.memory import keep_memory
 
     keep_memory()
@@ -36,6 +36,7 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
     class Server(uvicorn.Server):
         async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
             app.state.feeds.close()  # uvicorn waits for open responses
+            app.state.drain.start()
             await super().shutdown(sockets)
 
     config = uvicorn.Config(
@@ -49,7 +50,7 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
         server_header=False,
         proxy_headers=False,
         timeout_keep_alive=IDLE_S_MAX,
-        timeout_graceful_shutdown=DRAIN_S_MAX,
+        timeout_graceful_shutdown=SHUTDOWN_S_MAX,
         ssl_certfile=cert,
         ssl_keyfile=key,
     )

@@ -35,7 +35,9 @@ class PreviewRequest(RequestBody):
 
     expr: Expression
     dialect: Dialect = None
-    events: list[dict[str, Any]] | None = Field(None, description="By default, recently published events.")
+    events: list[dict[str, Any]] | None = Field(
+        None, fail_fast=True, description="By default, recently published events."
+    )
     examples: int = Field(3, ge=0, le=100)
 
 
@@ -75,7 +77,7 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
             "valid_now": (start is None or start <= now_us) and (end is None or now_us < end),
         }
     async with evaluation_turn(request):
-        schema, limits, _ = await caller.client.sample()  # also checks the caller's role
+        schema, limits, _ = await caller.client.sample()
         return json_response(about | await asyncio.to_thread(_explained, written, body.event, schema, limits))
 
 

@@ -15,12 +15,15 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.gateway.http import metrics
+from pubsub_cluster.gateway.http.responses import problem_of
+from pubsub_cluster.language.errors import PubSubError
 
 FEED_BYTES_MAX = 32 << 20
 EVENT_OVERHEAD_BYTES = 128
 WRITE_BYTES = 64 << 10
 KEEPALIVE_S = 15.0
 RECONNECT_MS = 250
+GIVE_UP_MS = 24 * 3_600_000
 
 
 def sse(data: Any, *, event: str | None = None, id: str | None = None) -> bytes:
@@ -30,6 +33,17 @@ def sse(data: Any, *, event: str | None = None, id: str | None = None) -> bytes:
 
 
 RECONNECT = sse({"detail": "Reconnect with Last-Event-ID to continue."}, event="reconnect")
+
+
+def problem_event(error: PubSubError) -> bytes:
+    """Encode the error that ends a stream.
+
+    A standard client reconnects whenever a stream ends, and cannot be told to stop. If that would not help,
+    it gets a long delay: two readers of one durable receiver would otherwise displace each other without end.
+    """
+    problem = problem_of(error)
+    is_temporary = problem["status"] == 429 or problem["status"] >= 500
+    return (b"" if is_temporary else b"retry: %d\n\n" % GIVE_UP_MS) + sse(problem, event="problem")
 
 
 class Feed:

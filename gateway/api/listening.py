@@ -18,10 +18,9 @@ import zlib
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, sse
+from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, problem_event, sse
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.callers import Caller
-from pubsub_cluster.gateway.http.responses import problem_of
 from pubsub_cluster.language.errors import BusyError, CallerError, PubSubError
 
 FEEDS_MAX = 2_048
@@ -91,7 +90,7 @@ class Feeds:
                 elif listener.closed:
                     raise CallerError("a newer stream has taken over this receiver", status=409)
         except PubSubError as error:
-            feed.close(sse(problem_of(error.detached()), event="problem"))
+            feed.close(problem_event(error.detached()))
         finally:
             feed.close()
             if not feed.is_durable:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import io
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Sequence, Set
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-import msgspec
-
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, Subscription
-from pubsub_cluster.gateway.http.responses import problem_of
+from pubsub_cluster.gateway.api.documents import documents_of
+from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
 from pubsub_cluster.language.errors import (
     CallerError,
     DuplicateIdError,
@@ -25,11 +23,12 @@ from pubsub_cluster.language.errors import (
 )
 from pubsub_cluster.language.limits import check_limit
 from pubsub_cluster.language.lint.findings import findings_to_json
-from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.batch.payload import json_bytes
 from pubsub_cluster.protocol.subscription_lines import read_item
 
 ATTEMPTS_MAX = 3
-REPORTED_MAX = 1_000
+INVALID_EXCESS_MAX = 20_000
+"""A load stops once it has this many more invalid items than others: it is probably the wrong file."""
 _CLEARED = dict.fromkeys(("valid_from", "valid_until", "metadata"))
 
 
@@ -113,7 +112,9 @@ async def load_body(
     """
     report = LoadReport()
     size_bytes_max = (await client.hello())["limits"]["batch_size_bytes_max"]
-    documents = enumerate(_documents(body))
+    if not json_bytes(body).strip():
+        raise CallerError("the body is empty", remedy="Send a JSON array, or one subscription per line.")
+    documents, duplicate_count = enumerate(documents_of(body, malformed_status=400)), 0
     while part := list(islice(documents, ITEMS_PER_REQUEST)):
         items, had_id, replaceable = {}, {}, set()
         for index, document in part:
@@ -136,6 +137,11 @@ async def load_body(
             items[index] = item
         for index, outcome in zip(items, await store(client, list(items.values()), replaceable), strict=True):
             report.add(index, *outcome, had_id=had_id[index])
+            duplicate_count += isinstance(
+                outcome[0], DuplicateIdError
+            )  # a load may be sent again to finish it
+        if report.refused - duplicate_count > report.loaded + duplicate_count + INVALID_EXCESS_MAX:
+            raise _stopped(report, part[-1][0] + 1)
         await asyncio.sleep(0)  # a part without valid items has not yielded to other requests
     report.errors.sort(key=lambda error: error["index"])
     if report.errors and not report.loaded:
@@ -143,16 +149,14 @@ async def load_body(
     return report
 
 
-def _documents(body: bytes) -> Iterable[bytes]:
-    """Split an array, one document or lines, without decoding them."""
-    body = json_bytes(body)
-    if not (first := body.lstrip()[:1]):
-        raise CallerError("the body is empty", remedy="Send a JSON array, or one subscription per line.")
-    try:
-        if first == b"[":
-            return map(bytes, msgspec.json.decode(body, type=list[msgspec.Raw]))
-        return [bytes(msgspec.json.decode(body, type=msgspec.Raw))]
-    except DECODE_ERRORS as error:
-        if first == b"[":
-            raise CallerError("the JSON array is not well formed", seen=str(error), status=400) from None
-        return io.BytesIO(body)
+def _stopped(report: LoadReport, read_count: int) -> PubSubError:
+    """Return the first error of a load that was given up, with what it has done."""
+    first = min(report.errors, key=lambda error: error["index"])
+    condition = (
+        f"the load was stopped after {read_count:,} items, as the invalid ones outnumber the rest by more "
+        f"than {INVALID_EXCESS_MAX:,}; {report.loaded:,} were loaded. The first error: {first['condition']}"
+    )
+    counts = {"loaded": report.loaded, "refused": report.refused, "stopped_at": read_count}
+    error = error_from_dict(first | counts | {"condition": condition})
+    del error.fields["detail"]  # it would hide the new condition
+    return error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from pubsub_cluster.language.dialects import DIALECTS
 
@@ -19,6 +19,15 @@ class RequestBody(BaseModel):
     """Refuses unknown members and values of the wrong type."""
 
     model_config = ConfigDict(extra="forbid", strict=True)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _up_to_first_unknown_member(cls, body: Any) -> Any:
+        """Leave out further unknown members: pydantic would build an error for each, and one is reported."""
+        if not isinstance(body, dict) or len(body) <= len(fields := cls.model_fields):
+            return body
+        unknown = next(name for name in body if name not in fields)
+        return {name: body[name] for name in (*fields, unknown) if name in body}
 
 
 class SubscriptionItem(RequestBody):
@@ -93,7 +102,8 @@ class Published(BaseModel):
     match_count: int
     matches: list[list[str]] | None = Field(None, description="For each event, the subscription ids.")
     counts: list[int] | None = Field(None, description="For each event, the number of matches.")
-    refused: list[Refusal]
+    refused: list[Refusal] = Field(description="The first 1,000 invalid events.")
+    refused_count: int = Field(description="The number of all invalid events.")
 
 
 def raw_body(item: dict[str, Any]) -> dict[str, Any]:

@@ -71,14 +71,12 @@ class Readiness:
         return {one["shard"] for one in found["workers"] if one["ready"]} >= set(range(found["shards"]))
 
 
-@router.head("/healthz", include_in_schema=False)
 @router.get("/healthz", openapi_extra=OPEN)
 async def healthz() -> dict[str, bool]:
     """Succeed while the gateway runs."""
     return {"alive": True}
 
 
-@router.head("/readyz", include_in_schema=False)
 @router.get("/readyz", openapi_extra=OPEN)
 async def readyz(request: Request) -> dict[str, bool]:
     """Succeed while the cluster can match events; 503 otherwise."""

@@ -66,7 +66,11 @@ class Exchange:
         """Return the whole body; raise `PubSubError` if it is too large or too slow, or has no room."""
         if (encoding := request.headers.get("content-encoding", "identity")) != "identity":
             raise CallerError(
-                "unsupported Content-Encoding", seen=encoding, remedy="Send it uncompressed.", status=415
+                "unsupported Content-Encoding",
+                seen=encoding,
+                remedy="Send it uncompressed.",
+                status=415,
+                accept_encoding="identity",
             )
         if request.headers.get("content-type", "").lower().startswith("multipart/"):
             remedy = "Send the file as the body: curl --data-binary @FILE."

@@ -1,7 +1,7 @@
 """Connections to the cluster, by bearer token.
 
-The token accompanies every message, so the coordinator decides what a request may do. The gateway knows no
-roles, and checks a token early only to avoid reading a stranger's upload.
+The token accompanies every message, so the coordinator decides what a request may do. The gateway checks a
+token and its roles early only to avoid reading an upload that would be refused.
 """
 
 from __future__ import annotations

@@ -1,14 +1,16 @@
-"""The steps around every route: authenticate, read the body, deduplicate, report errors and count.
+"""The steps around every route: authenticate, authorise, read the body, deduplicate, report errors and count.
 
 A path needs a token unless it is listed here, so a new route is never open by accident.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
+import re
 import time
 from functools import partial
-from urllib.parse import unquote_to_bytes
+from urllib.parse import unquote, unquote_to_bytes
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -16,8 +18,11 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.bodies import BodyBudget, Exchange
 from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.idempotency import ResponseCache
-from pubsub_cluster.gateway.http.responses import URL_REMEDY, problem_response
+from pubsub_cluster.gateway.http.responses import GET_ONLY_PATHS, URL_REMEDY, problem_response
+from pubsub_cluster.gateway.http.rights import check_rights, needed_rights
+from pubsub_cluster.gateway.http.uploads import Upload
 from pubsub_cluster.language.errors import AuthenticationError, CallerError, ClusterError, PubSubError
 
 OPEN_PATHS = frozenset({"/", "/favicon.ico", "/healthz", "/readyz", "/v1/login"})  # login checks its code
@@ -35,14 +40,15 @@ SECURITY_HEADERS = (
     (b"referrer-policy", b"no-referrer"),
     (b"cache-control", b"no-store"),
 )
+_ORIGIN = re.compile(rb"https?://[^/]*", re.IGNORECASE)
 log = logging.getLogger("pubsub_cluster.gateway")
 
 
 class GatewayMiddleware:
     """ASGI middleware; routes find their caller in ``request.state``."""
 
-    def __init__(self, app: ASGIApp, callers: Callers) -> None:
-        self._app, self._callers = app, callers
+    def __init__(self, app: ASGIApp, callers: Callers, drain: Drain) -> None:
+        self._app, self._callers, self._drain = app, callers, drain
         self._budget = BodyBudget()
         self._responses = ResponseCache()
         metrics.BUFFERED.labels("bodies").set_function(lambda: self._budget.used_bytes)
@@ -52,6 +58,8 @@ class GatewayMiddleware:
             await self._app(scope, receive, send)
             return
         started_s, has_responded = time.monotonic(), False
+        scope = _normalised(scope)
+        upload = Upload(scope, receive, send)
 
         async def respond(message: Message) -> None:
             nonlocal has_responded
@@ -61,18 +69,24 @@ class GatewayMiddleware:
                 route = getattr(scope.get("route"), "name", None) or "none"
                 metrics.RESPONSES.labels(route, message["status"]).inc()
                 metrics.DURATION.labels(route).observe(time.monotonic() - started_s)
-            await exchange.write(send, message)
+            await exchange.write(upload.send, message)
 
         with Exchange(self._budget) as exchange:
             try:
-                await self._serve(Request(scope, receive), exchange, respond)
+                async with self._drain.bounded():
+                    await self._serve(Request(scope, upload.receive), exchange, respond)
             except ClientDisconnect:
-                pass
+                return
             except Exception as error:
                 if has_responded:
                     log.info("a response was cut off: %r", error)
-                else:
-                    await problem_response(_reportable(error))(scope, receive, respond)
+                    return
+                await problem_response(_reportable(error))(scope, receive, respond)
+        if upload.is_response_open:
+            with contextlib.suppress(ClusterError):
+                async with self._drain.bounded():
+                    await upload.discard()
+            await send({"type": "http.response.body"})
 
     async def _serve(self, request: Request, exchange: Exchange, send: Send) -> None:
         _check_url(request.scope["raw_path"] + b"?" + request.scope["query_string"])
@@ -85,10 +99,13 @@ class GatewayMiddleware:
         age_s_max = PUBLISHER_VERIFIED_S if path == "/v1/events" and not has_key else 0.0
         async with self._callers.use(_bearer_token(request), age_s_max) as caller:
             request.state.caller = caller
-            size_bytes_max = (await caller.limits()).batch_size_bytes_max
-            if path == "/v1/subscriptions":
-                size_bytes_max = max(size_bytes_max, BULK_BODY_BYTES_MAX)
-            body = await exchange.read(request, size_bytes_max)
+            body = b""
+            if needed := needed_rights(request.method, path):
+                await check_rights(caller, needed)
+                size_bytes_max = (await caller.limits()).batch_size_bytes_max
+                if path == "/v1/subscriptions":
+                    size_bytes_max = max(size_bytes_max, BULK_BODY_BYTES_MAX)
+                body = await exchange.read(request, size_bytes_max)
             if has_key:
                 await self._responses.respond(request, body, partial(self._route, request, body), send)
             else:
@@ -104,6 +121,17 @@ class GatewayMiddleware:
         headers = [header for header in request.scope["headers"] if header[0] != b"content-type"]
         request.scope["headers"] = [*headers, (b"content-type", b"application/json")]
         await self._app(request.scope, receive, send)
+
+
+def _normalised(scope: Scope) -> Scope:
+    """Strip the scheme and host of a target in absolute form (RFC 9112, 3.2.2), and route HEAD as GET."""
+    scope = dict(scope)  # the server omits the body of a response if its own scope says HEAD
+    if origin := _ORIGIN.match(scope["raw_path"]):
+        scope["raw_path"] = scope["raw_path"][origin.end() :] or b"/"
+        scope["path"] = unquote(scope["raw_path"])
+    if scope["method"] == "HEAD" and scope["path"] not in GET_ONLY_PATHS:
+        scope["method"] = "GET"
+    return scope
 
 
 def _check_url(url: bytes) -> None:

@@ -26,6 +26,10 @@ STATUS_BY_CODE = {
     "no_reply": 504,
 }
 URL_REMEDY = "Percent-encode spaces and non-ASCII characters in the URL as UTF-8, as in caf%C3%A9."
+GET_ONLY_PATHS = frozenset({"/v1/notifications"})
+"""Their GET has side effects, so they do not answer HEAD."""
+REPORTED_MAX = 1_000
+"""Entries in each list of errors or warnings in a response."""
 SIZE_LIMITS = ("body_size_bytes_max", "batch_size_bytes_max", "events_per_batch_max")
 
 
@@ -58,6 +62,8 @@ def problem_response(error: PubSubError) -> Response:
     response = Response(json.dumps(problem_of(error)) + "\n", status, media_type=PROBLEM_TYPE)
     if status == 401:
         response.headers["WWW-Authenticate"] = "Bearer"
+    if "accept_encoding" in error.fields:
+        response.headers["Accept-Encoding"] = error.fields["accept_encoding"]
     if status in (429, 503) or "retry_after_s" in error.fields:
         response.headers["Retry-After"] = str(max(1, math.ceil(error.fields.get("retry_after_s", 1))))
     return response
@@ -80,7 +86,8 @@ async def handle_framework_error(request: Request, error: Exception) -> Response
     )
     if error.status_code == 405:  # Starlette lists only the first route of a path
         path = getattr(request.scope.get("route"), "path_format", None)
-        response.headers["Allow"] = ", ".join(
-            sorted(request.app.openapi()["paths"].get(path, ["get"]))
-        ).upper()
+        methods = set(request.app.openapi()["paths"].get(path, ["get"]))
+        if "get" in methods and path not in GET_ONLY_PATHS:
+            methods.add("head")
+        response.headers["Allow"] = ", ".join(sorted(methods)).upper()
     return response

@@ -19,7 +19,14 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from pubsub_cluster import Cluster
 from tests.support.clusters import wait_until
-from tests.support.gateways import http_client, listening, server_events, tenant_client
+from tests.support.gateways import (
+    http_client,
+    listening,
+    raw_request,
+    raw_response,
+    server_events,
+    tenant_client,
+)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
 GUIDE = Path(__file__).parents[2] / "docs/guides/http.md"
@@ -96,8 +103,32 @@ def test_a_form_upload_is_not_read_as_lines(http: httpx.Client) -> None:
     assert problem(http.post("/v1/events", files={"file": b'{"n": 1}'}))[0] == 415
 
 
-def test_probes_answer_head(http: httpx.Client) -> None:
-    assert [http.head(path).status_code for path in ("/healthz", "/readyz")] == [200, 200]
+def test_a_compressed_body_is_told_the_accepted_encoding(http: httpx.Client) -> None:
+    refused = http.post("/v1/events", content=b"x", headers={"Content-Encoding": "gzip"})
+    assert (refused.status_code, refused.headers["accept-encoding"]) == (415, "identity")
+    assert "accept-encoding" not in http.post("/v1/events", files={"file": b"{}"}).headers
+
+
+def test_a_target_in_absolute_form(http: httpx.Client) -> None:
+    put(http, "a/b")
+    for target, start in (
+        ("http://gateway/v1/subscriptions/a%2Fb", b'{"id":"a/b"'),
+        ("HTTPS://gateway:1", b"<!"),
+    ):
+        with raw_request(http, "GET", target) as connection:
+            assert raw_response(connection).read().startswith(start)
+
+
+def test_head_is_allowed_where_get_has_no_side_effect(http: httpx.Client) -> None:
+    put(http, "s")
+    for path in ("/", "/healthz", "/readyz", "/metrics", "/static/index.html", "/v1/subscriptions/s"):
+        head, get = http.head(path), http.get(path)
+        assert (head.status_code, head.content) == (200, b""), path
+        assert head.headers["content-type"] == get.headers["content-type"]
+    assert int(head.headers["content-length"]) == len(get.content)
+    assert http.head("/v1/subscriptions/none").status_code == 404
+    refused = http.head("/v1/notifications?owner=ann&durable=d")
+    assert (refused.status_code, refused.headers["allow"]) == (405, "DELETE, GET")
 
 
 @pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "k"}])
@@ -170,14 +201,13 @@ def test_bad_requests(http: httpx.Client) -> None:
         ("PUT /v1/subscriptions/a", b'{"expr": {"attr": "n", "op": "=", "value": NaN}}', 422),
         ("POST /v1/subscriptions", b"[1,", 400),
         ("POST /v1/explain", b'{"event": {}}', 422),
-        ("POST /v1/tune", b'{"action": "set", "name": "multicast_groups"}', 422),
         ("GET /v1/notifications?owner=ann&durabel=x", None, 422),
         ("GET /v1/events", None, 405),
         ("GET /v2", None, 404),
     ]:
         assert problem(http.request(*request.split(), content=body))[0] == status, (request, str(body)[:60])
     assert http.get("/v1/subscriptions").json()["items"] == []
-    assert http.patch("/v1/subscriptions/a").headers["allow"] == "DELETE, GET, PUT"
+    assert http.patch("/v1/subscriptions/a").headers["allow"] == "DELETE, GET, HEAD, PUT"
 
 
 def test_preview_and_explain(http: httpx.Client) -> None:
@@ -296,6 +326,12 @@ def test_durable_streams_acknowledge_only_returned_ids(http: httpx.Client) -> No
     assert [http.delete("/v1/notifications", params=receiver).status_code for _ in range(2)] == [204, 404]
 
 
+def test_a_displaced_reader_is_told_not_to_reconnect_soon(http: httpx.Client) -> None:
+    receiver = {"owner": "ann", "durable": "mailer"}
+    with http.stream("GET", "/v1/notifications", params=receiver) as displaced, listening(http, **receiver):
+        assert b"\n\nretry: 86400000\n\nevent: problem\n" in displaced.read()
+
+
 def test_operator_routes_and_metrics(served: Cluster) -> None:
     def scrape() -> dict[tuple[str, ...], float]:
         return {
@@ -319,6 +355,9 @@ def test_operator_routes_and_metrics(served: Cluster) -> None:
         assert growth.keys() >= {("queue_depth", "changes"), ("durable_waiting",), ("builds_failed_total",)}
         operator.post("/v1/tune", json={"action": "set", "name": "multicast_groups", "value": 7})
         assert operator.get("/v1/tune").json()["settings"]["multicast_groups"] == 7
+        assert (
+            operator.post("/v1/tune", json={"action": "set", "name": "multicast_groups"}).status_code == 422
+        )
         assert len(operator.post("/v1/resize", json={"replicas": 2}).json()["workers"]) == 2
 
 

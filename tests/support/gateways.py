@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import socket
 from collections.abc import Iterable, Iterator
+from http.client import HTTPResponse
 from typing import Any, NamedTuple
 
 import httpx
@@ -35,6 +37,24 @@ def tenant_client(
     with cluster.client() as client:
         account = client.account_add(name, roles=roles, tenant=tenant or name, owner=owner)
     return http_client(cluster.started["http"]["url"], account["token"])
+
+
+def raw_request(
+    http: httpx.Client, method: str, target: str, *headers: str, length: int = 0
+) -> socket.socket:
+    """Send the head of a request with a client's token, and return the connection."""
+    connection = socket.create_connection((http.base_url.host, http.base_url.port), timeout=30)
+    lines = [f"{method} {target} HTTP/1.1", "Host: gateway", f"Content-Length: {length}", *headers]
+    connection.sendall(
+        "\r\n".join([*lines, f"Authorization: {http.headers['authorization']}", "", ""]).encode()
+    )
+    return connection
+
+
+def raw_response(connection: socket.socket) -> HTTPResponse:
+    response = HTTPResponse(connection)
+    response.begin()
+    return response
 
 
 def server_events(lines: Iterable[str]) -> Iterator[ServerEvent]:
