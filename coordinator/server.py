@@ -440,7 +440,7 @@ class Coordinator:
         if self._stopping and message.op in WORK:
             raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
-            return self.publishing.submit(identity, message, now_s, who.scope.tenant)
+            return self.publishing.submit(identity, message, now_s, who.scope)
         log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):

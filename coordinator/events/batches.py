@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 import msgspec
+import numpy as np
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
@@ -225,9 +226,10 @@ class BatchService:
         batch.match_count += len(page.rows)
         if batch.match_count > limit:
             batch.pages.clear()
+            is_confined = any(publication.owner is not None for publication in batch.group)
             raise LimitError(
                 "the batch produces too many matches",
-                seen=batch.match_count,
+                seen=None if is_confined else batch.match_count,
                 limit=limit,
                 remedy="Publish fewer events at a time.",
                 limit_name="matches_per_batch_max",
@@ -270,15 +272,19 @@ class BatchService:
     def _reply(self, batch: OpenBatch, publication: Publication, parts: Parts, number: int) -> Reply:
         first = parts.first[number]
         refused = _refused_of(batch.refused, first, parts.first[number + 1]) if batch.refused else {}
+        shown, place = parts, number
+        if publication.owner is not None:
+            own = _of_owner(parts.part(number), publication.owner_idx, batch.catalogue)
+            shown, place = Parts(own, [0, publication.form.event_count]), 0
         fields = {
             "event_count": publication.form.event_count,
             "generation": batch.generation,
             "version": batch.version,
-            "match_count": parts.low[number + 1] - parts.low[number],
+            "match_count": shown.low[place + 1] - shown.low[place],
             "refused": refused,
         }
         try:
-            buffers = self._buffers(publication, parts, number, batch.catalogue)
+            buffers = self._buffers(publication, shown, place, batch.catalogue)
         except LimitError as error:
             return Reply({}, error=error)
         if publication.is_repeat or publication.is_dry_run:
@@ -351,6 +357,13 @@ class BatchService:
             self._delivery.dropped += 1
             return defect("notifications could not be sent", error) if self._delivery.keeps else reply
         return msgspec.structs.replace(reply, waits_for=record) if record else reply
+
+
+def _of_owner(merged: Merged, owner_idx: int | None, catalogue: CatalogueReader) -> Merged:
+    """Return the matches of one owner."""
+    owners = catalogue.columns.owner[merged.rows]
+    kept = np.zeros(0, np.int64) if owner_idx is None else np.flatnonzero(owners == owner_idx)
+    return Merged(np.searchsorted(kept, merged.offsets), merged.handles[kept], merged.rows[kept])
 
 
 def _refused_of(refused: dict[int, dict[str, Any]], first: int, stop: int) -> dict[str, dict[str, Any]]:

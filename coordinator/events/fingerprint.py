@@ -19,4 +19,4 @@ def fingerprint(publication: Publication) -> tuple[object, ...]:
     for buffer in publication.frames:
         checksum = zlib.crc32(buffer[:SAMPLED_BYTES] if is_sampled else buffer, checksum)
     shape = hash(publication.form.batch_json)
-    return shape, publication.size_bytes, checksum, publication.answer, publication.ids
+    return shape, publication.size_bytes, checksum, publication.answer, publication.ids, publication.owner

@@ -33,6 +33,7 @@ from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
+from pubsub_cluster.language.tenants import Scope, qualified
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.protocol.messages import Buffer, PublishRequest
 from pubsub_cluster.system.histogram import LatencyHistogram
@@ -83,7 +84,7 @@ class PublishHandler:
         """Return whether a publication is in flight or was accepted recently."""
         return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
 
-    def submit(self, identity: bytes, request: PublishRequest, now_s: float, tenant: str) -> Reply | None:
+    def submit(self, identity: bytes, request: PublishRequest, now_s: float, scope: Scope) -> Reply | None:
         """Accept a request; return a finished retry's cached reply, or None if the reply comes later.
 
         Raises
@@ -91,9 +92,10 @@ class PublishHandler:
         ProtocolError, LimitError, BusyError
             It is refused; nothing is kept.
         """
-        reply_cache = self.reply_cache
+        reply_cache, tenant = self.reply_cache, scope.tenant
         key = self.batches.key(request, tenant)
         publication = self.batches.read(key, request)
+        publication.owner = qualified(tenant, scope.owner)
         known = reply_cache.begin(key, identity, request.request, fingerprint(publication))
         if isinstance(known, Reply):
             return known
@@ -139,6 +141,9 @@ class PublishHandler:
         scheduler, version = self.scheduler, self.registry.version
         catalogue = self.registry.catalogue
         counts = catalogue.counts()
+        for publication in group:
+            if publication.owner is not None:
+                publication.owner_idx = catalogue.owner_number(publication.owner)
         chunk_idx = self.batches.place(group)
         generation, now_us = scheduler.current, self.batches.time_of(group)
         moment = (counts, version, now_us)
