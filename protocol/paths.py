@@ -7,6 +7,7 @@ local authentication, so that directory must have mode 0700 and belong to the cu
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import stat
@@ -35,6 +36,31 @@ def default_data_dir() -> Path:
         ) from None
 
 
+def make_directory(path: Path, mode: int = 0o777) -> bool:
+    """Create a directory and its missing parents so that they survive a power failure.
+
+    Returns False if the name exists. `mode` applies to the directory itself. Raises `OSError`.
+    """
+    if not path.parent.exists():
+        make_directory(path.parent)
+    try:
+        os.mkdir(path, mode)
+    except FileExistsError:
+        return False
+    with contextlib.suppress(PermissionError):  # a parent that is writable but not readable cannot be synced
+        sync_directory(path.parent)
+    return True
+
+
+def sync_directory(path: Path) -> None:
+    """Make the names in a directory durable; raises `OSError`."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
     """Create the directory with mode 0700 unless it exists, and check that it is private and ours.
 
@@ -57,12 +83,7 @@ def ensure_private_dir(path: str | os.PathLike[str]) -> Path:
     """
     directory = Path(os.path.abspath(path))
     try:
-        directory.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            os.mkdir(directory, 0o700)
-        except FileExistsError:
-            pass
-        else:
+        if make_directory(directory, 0o700):
             os.chmod(directory, 0o700)  # the umask may have taken bits away
         found = os.lstat(directory)
         if _can_tighten(directory, found):

@@ -20,6 +20,7 @@ from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import PubSubError, StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
+from pubsub_cluster.protocol.paths import make_directory
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -95,8 +96,7 @@ def write_snapshot(
     OSError
         The write failed; other snapshots are unchanged.
     """
-    folder = data_dir / SNAPSHOT_DIR
-    folder.mkdir(mode=0o700, exist_ok=True)
+    make_directory(data_dir / SNAPSHOT_DIR, 0o700)
     path = snapshot_path(data_dir, facts.version, facts.lineage)
     with PackedWriter(path, SNAPSHOT_KIND, mode=0o600) as file:
         for name, column in catalogue.columns.items():

@@ -73,9 +73,11 @@ def copy_statistics(given: Path, data_dir: Path, schema_json: str) -> dict[str, 
         _copy(source, part)
         facts = _checked(part, source, schema_json)
         put_in_place(part, path)
-    except BaseException:
+    except BaseException as error:
         with contextlib.suppress(OSError):
             part.unlink(missing_ok=True)
+        if isinstance(error, OSError) and error.filename is None:
+            error.filename = str(path)
         raise
     imported = ImportedStatistics(
         path.name,

@@ -28,12 +28,18 @@ import orjson
 from pubsub_cluster.language.arrays import U8
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.paths import make_directory, sync_directory
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
 from pubsub_cluster.shm.files.holds import remove_unless_held
-from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened, put_in_place
+from pubsub_cluster.shm.files.packed_file import (
+    PackedFile,
+    PackedWriter,
+    opened,
+    write_atomically,
+)
 from pubsub_cluster.shm.files.recompile import recompile
 from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.shm.segments.column_plan import layout_version
@@ -308,10 +314,11 @@ def outdated_generations(names: Iterable[str], active: int) -> list[str]:
 
 def begin_generation(root: Path) -> tuple[int, Path]:
     """Make the folder of the next generation; return its number and path."""
-    root.mkdir(parents=True, exist_ok=True)
+    make_directory(root)
     generation = max(generation_numbers(os.listdir(root)), default=0) + 1
     folder = root / generation_name(generation)
     folder.mkdir()
+    sync_directory(root)
     return generation, folder
 
 
@@ -341,12 +348,7 @@ def commit_files(made: LayoutGeneration) -> dict[str, dict[str, Any]]:
 
 def write_json(path: Path, body: dict[str, Any]) -> None:
     """Write a small JSON file; it is durable and complete when this returns, and replaces what was there."""
-    part = path.with_name(path.name + PART_SUFFIX)
-    with part.open("wb") as file:
-        file.write(orjson.dumps(body, option=orjson.OPT_INDENT_2))
-        file.flush()
-        os.fsync(file.fileno())
-    put_in_place(part, path)
+    write_atomically(path, orjson.dumps(body, option=orjson.OPT_INDENT_2), 0o666)
 
 
 def open_folder(root: Path, generation: int | None = None) -> LayoutGeneration:

@@ -17,6 +17,7 @@ import mmap
 import os
 import stat
 import struct
+import weakref
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,6 +28,7 @@ import numpy.typing as npt
 import orjson
 
 from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.protocol.paths import sync_directory
 from pubsub_cluster.system.fault_points import fault_point
 
 MAGIC = b"PSCPACK\n"
@@ -69,22 +71,31 @@ class PackedWriter:
         self._sections: list[dict[str, Any]] = []
         self._waiting_bytes = 0  # written since the last synchronisation
         self._file: BinaryIO
+        if concurrent:
+            # An interrupt on entering or leaving the `with` block skips `__exit__`, and no later writer
+            # would reuse this name.
+            weakref.finalize(self, _discard, self._part, os.getpid())
 
     def __enter__(self) -> PackedWriter:
         try:
-            descriptor = os.open(self._part, self._flags, self._mode)
+            self._file = os.fdopen(os.open(self._part, self._flags, self._mode), "wb")
+            self._file.write(_HEAD.pack(MAGIC, PACKED_FORMAT))
         except OSError as error:
             error.filename = str(self._path)  # the name that the user knows
             raise
-        self._file = os.fdopen(descriptor, "wb")
-        self._file.write(_HEAD.pack(MAGIC, PACKED_FORMAT))
+        except BaseException:
+            _discard(self._part, os.getpid())
+            raise
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         try:
-            self._file.close()  # on a full disk what is still in its buffer raises here again
+            with contextlib.suppress(OSError):  # `finish` has synced; what is still buffered is unwanted
+                self._file.close()
         finally:
-            self._part.unlink(missing_ok=True)
+            _discard(self._part, os.getpid())
+        if isinstance(error, OSError) and error.filename is None:  # as after a write to a full disk
+            error.filename = str(self._path)
 
     @fault_point("packed.add")
     def add(self, name: str, column: npt.NDArray[Any]) -> None:
@@ -143,11 +154,29 @@ def put_in_place(part: Path, path: Path) -> None:
 
 @fault_point("packed.names")
 def _synchronise_names(folder: Path) -> None:
-    directory = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    sync_directory(folder)
+
+
+def write_atomically(path: Path, data: bytes, mode: int = 0o600) -> None:
+    """Replace a small file durably. After an `OSError`, which names `path`, no partial file is left."""
+    part = path.with_name(path.name + PART_SUFFIX)
     try:
-        os.fsync(directory)
+        with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        put_in_place(part, path)
+    except OSError as error:
+        error.filename = str(path)
+        raise
     finally:
-        os.close(directory)
+        _discard(part, os.getpid())
+
+
+def _discard(part: Path, writer_pid: int) -> None:
+    if os.getpid() == writer_pid:  # a forked child must leave its parent's file alone
+        with contextlib.suppress(OSError):
+            part.unlink()
 
 
 class PackedFile:

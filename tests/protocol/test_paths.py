@@ -86,3 +86,13 @@ def test_an_empty_directory_is_made_private_unless_it_is_sticky(tmp_path: Path) 
     tmp_path.chmod(0o1777)
     with pytest.raises(StartError, match="private directory"):
         paths.ensure_private_dir(tmp_path)
+
+
+def test_each_new_directory_is_synced_into_its_parent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced: list[Path] = []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append(Path(os.readlink(f"/proc/self/fd/{fd}"))))
+    for _ in range(2):
+        paths.ensure_private_dir(tmp_path / "new" / "data")
+    assert synced == [tmp_path, tmp_path / "new"]

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from pubsub_cluster.shm.files.packed_file import STEP_SIZE_BYTES, PackedWriter, opened
+from pubsub_cluster.shm.files.packed_file import STEP_SIZE_BYTES, PackedWriter, opened, write_atomically
 
 
 def test_nobody_waits_behind_more_than_a_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,3 +50,33 @@ def test_a_file_that_finds_no_room_leaves_nothing(tmp_path: Path) -> None:
             assert not os.listdir(tmp_path)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, most)
+
+
+def test_a_failed_write_names_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(_: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", full)
+    with pytest.raises(OSError) as packed, PackedWriter(tmp_path / "file", "test") as file:
+        file.finish({})
+    with pytest.raises(OSError) as small:
+        write_atomically(tmp_path / "file", b"text")
+    assert packed.value.filename == small.value.filename == str(tmp_path / "file")
+    assert not list(tmp_path.iterdir())
+
+
+def test_an_interrupt_while_opening_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupted(descriptor: int, _: str) -> None:
+        os.close(descriptor)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(os, "fdopen", interrupted)
+    with pytest.raises(KeyboardInterrupt), PackedWriter(tmp_path / "file", "test"):
+        pass
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_an_interrupt_that_skips_the_exit_leaves_no_file(tmp_path: Path) -> None:
+    PackedWriter(tmp_path / "file", "test", concurrent=True).__enter__()
+    assert not list(tmp_path.iterdir())
