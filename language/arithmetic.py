@@ -1,10 +1,11 @@
-"""Comparison and arithmetic of two values, as `docs/semantics.md` defines them."""
+"""Comparison and arithmetic of values, as `docs/semantics.md` defines them."""
 
 from __future__ import annotations
 
 import math
 import operator
-from collections.abc import Callable
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from pubsub_cluster.language.expression import Operator
@@ -36,6 +37,31 @@ def values_compare(comparison: Operator, left: Value, right: Value) -> bool:
     if kind != KIND_OF[type(right)] or (kind == "boolean" and comparison not in (Operator.EQ, Operator.NE)):
         return False
     return COMPARE[comparison](left, right)
+
+
+def some_pair_compares(comparison: Operator, left: Sequence[Value], right: Sequence[Value]) -> bool:
+    """Return whether `values_compare` holds for a value of each side, without trying every pair."""
+    if len(left) <= 1 or len(right) <= 1:
+        return any(values_compare(comparison, one, other) for one in left for other in right)
+    for kind in ("number", "text", "boolean"):
+        ones, others = ([each for each in side if KIND_OF[type(each)] == kind] for side in (left, right))
+        if not ones or not others:
+            continue
+        if comparison is Operator.EQ:
+            if _intersect(ones, others):
+                return True
+        # An order or a difference that holds for any pair holds for opposite extremes.
+        elif values_compare(comparison, min(ones), max(others)) or values_compare(
+            comparison, max(ones), min(others)
+        ):
+            return True
+    return False
+
+
+def _intersect(ones: list[Any], others: list[Any]) -> bool:
+    """Search a sorted list: a set is quadratic for wide integers that have one hash."""
+    others = sorted(others)
+    return any(others[bisect_left(others, one, hi=len(others) - 1)] == one for one in ones)
 
 
 def calculate(sign: str, left: float, right: float) -> float | None:

@@ -87,10 +87,11 @@ class SlowTask:
         status = os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
         if status == -signal.SIGPROF:
             raise LimitError(
-                "the batch passed its deadline while testing a pattern",
+                "the batch passed its deadline while testing a pattern or a check",
                 seen=self._step.name(),
                 limit=f"{self._deadline_s:g} s of CPU time",
-                remedy="Simplify the pattern, publish fewer or shorter texts, or raise batch_deadline_s.",
+                remedy="Simplify the subscription, publish fewer events or shorter texts and arrays, "
+                "or raise batch_deadline_s.",
                 limit_name="batch_deadline_s",
             )
         if status:

@@ -104,7 +104,7 @@ def _explained(written: Any, event: dict[str, Any], schema: Schema, limits: Limi
     [values] = flat_events(payload, schema, limits)
     if isinstance(values, EventError):
         raise payload.refused.get(0, values)
-    steps = candidate.steps(values, max(map(len, values.values()), default=0))
+    steps = candidate.steps(max(map(len, values.values()), default=0))
     remedy = "Use `pubsub-cluster explain`, which has no limit."
     check_limit("explain_steps_max", steps, STEPS_PER_S * TIME_LIMIT_S, "comparisons to explain", remedy)
     return explanation_to_json(explain_expression(candidate.tree, values, schema))

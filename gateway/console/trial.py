@@ -128,7 +128,7 @@ class Trial:
         from pubsub_cluster.preview.run import STEPS_PER_S, Candidate  # slow: loads the tuner's cost model
 
         candidates = [Candidate(expression_json(item["expr"]), self.schema, self.limits) for item in items]
-        steps = sum(candidate.steps(self.values, longest) for candidate in candidates)
+        steps = sum(candidate.steps(longest) for candidate in candidates)
         remedy = "Shorten the event's lists, or use `pubsub-cluster explain`."
         check_limit(
             "explain_steps_max", steps, int(STEPS_PER_S * SCAN_S_MAX), "comparisons to explain", remedy

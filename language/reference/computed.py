@@ -5,10 +5,7 @@ from __future__ import annotations
 import math
 import re
 
-from pubsub_cluster.language.arithmetic import (
-    calculate,
-    values_compare,
-)
+from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
 from pubsub_cluster.language.deadline import check_deadline
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
@@ -24,7 +21,7 @@ from pubsub_cluster.language.geometry import coordinate_paths, is_within
 from pubsub_cluster.language.raw_batch import Value
 from pubsub_cluster.language.values import is_wide
 
-_PAIR_S = 3e-7
+_VALUE_S = 1e-6
 _DECIMAL = re.compile(r"[+-]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?")
 _INTEGER = re.compile(r"([+-]?)0*([0-9]{1,19})")
 
@@ -40,8 +37,8 @@ def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None
                 return True
         return False
     left, right = _values(node.left, root, scope), _values(node.right, root, scope)
-    check_deadline("a comparison of two arrays", _PAIR_S * len(left) * len(right))
-    return any(values_compare(node.operator, one, other) for one in left for other in right)
+    check_deadline("a comparison of two arrays", _VALUE_S * (len(left) + len(right)))
+    return some_pair_compares(node.operator, left, right)
 
 
 def _is(presence: Presence, members: list[Node]) -> bool:

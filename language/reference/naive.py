@@ -1,7 +1,7 @@
 """The reference matcher: a direct implementation of `docs/semantics.md`.
 
 Every engine must agree with it. It evaluates each subscription's tree for each event, without normal forms or
-an index. Its only optimisation is to compile each atom to a closure once.
+an index. It compiles each atom to a closure once, and compares two arrays without trying every pair.
 
 Rules that are easy to get wrong: an atom is false on a missing attribute and true if any value satisfies it
 (`_some`); values of different kinds never compare, and a boolean is not a number (`KIND_OF`).
@@ -10,11 +10,11 @@ Rules that are easy to get wrong: an atom is false on a missing attribute and tr
 from __future__ import annotations
 
 import operator as python_operator
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NoReturn, TypeAlias
 
-from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, values_compare
+from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, some_pair_compares
 from pubsub_cluster.language.checks.domains import check_domains
 from pubsub_cluster.language.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
 from pubsub_cluster.language.event_tree import element_values, tree_of
@@ -239,14 +239,11 @@ def _under_test(atom: Atom, declared: Attribute | None) -> ValueTest:
 def _comparison_of_attributes(atom: Atom, left_name: str, right_name: str, schema: Schema) -> Test:
     _check_comparable(atom, schema.resolve(left_name), schema.resolve(right_name))
 
-    def prepared(value: Value) -> Value:
-        return fold(value) if atom.ignore_case and isinstance(value, str) else value
+    def side(values: Values, name: str) -> Sequence[Value]:
+        found = values.get(name, ())
+        return [fold(one) if isinstance(one, str) else one for one in found] if atom.ignore_case else found
 
-    return lambda values: any(
-        values_compare(atom.operator, prepared(one), prepared(other))
-        for one in values.get(left_name, ())
-        for other in values.get(right_name, ())
-    )
+    return lambda values: some_pair_compares(atom.operator, side(values, left_name), side(values, right_name))
 
 
 # -- what a schema refuses ----------------------------------------------------------------------------------

@@ -6,24 +6,17 @@ the string operators with them.
 
 from __future__ import annotations
 
-import operator
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from pubsub_cluster.language.arithmetic import some_pair_compares
 from pubsub_cluster.language.checks.storage import check_of
+from pubsub_cluster.language.expression import Operator
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.language.values import fold
 
-_COMPARE = {
-    "=": operator.eq,
-    "!=": operator.ne,
-    "<": operator.lt,
-    "<=": operator.le,
-    ">": operator.gt,
-    ">=": operator.ge,
-}
 Values = Mapping[str, tuple[Any, ...]]
 
 
@@ -39,17 +32,10 @@ def typed(value: Any) -> tuple[ValueKind, Any]:
 def predicate_holds(predicate: Predicate, values: Values) -> bool:
     """Return whether some value satisfies a predicate; `values` as `flatten_event` gives them."""
     if predicate.kind is PredicateKind.COMPARE:
-        compare = _COMPARE[predicate.text_operator]
         sides = [values.get(str(name), ()) for name in (predicate.attribute, predicate.other)]
         if predicate.ignore_case:
             sides = [tuple(fold(one) if isinstance(one, str) else one for one in side) for side in sides]
-        return any(
-            compare(left, right)
-            for left_kind, left in map(typed, sides[0])
-            for right_kind, right in map(typed, sides[1])
-            if left_kind is right_kind
-            and (left_kind is not ValueKind.BOOLEAN or predicate.text_operator in ("=", "!="))
-        )
+        return some_pair_compares(Operator(predicate.text_operator), *sides)
     return any(_value_holds(predicate, value) for value in _candidates(predicate, values))
 
 

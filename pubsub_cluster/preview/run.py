@@ -30,7 +30,7 @@ from pubsub_cluster.protocol.batch.payload import Payload
 
 CONDITIONS_MAX = 32
 STEPS_PER_S = 2_000_000
-"""Roughly the values, or pairs of values, that the naive matcher tests in a second."""
+"""Roughly the values that the naive matcher tests in a second."""
 
 
 class Candidate:
@@ -55,12 +55,10 @@ class Candidate:
         self.counts = [0] * (1 + len(self.operands))  # of the whole expression, then of each operand
         self._tests = [compile_expression(each, schema) for each in (tree, *self.operands)]
         self._predicate_count = len(self.form.predicates)
-        self._pairs = [(one.attribute or "", one.other) for one in self.form.predicates if one.other]
 
-    def steps(self, event: FlatEvent, longest: int) -> int:
+    def steps(self, longest: int) -> int:
         """Estimate the work of `test`, which cannot be interrupted; `longest` is the longest list."""
-        pairs = sum(len(event.get(left, ())) * len(event.get(right, ())) for left, right in self._pairs)
-        return pairs + self._predicate_count * longest
+        return self._predicate_count * longest
 
     def test(self, event: FlatEvent) -> bool:
         """Count an event, and return whether it matches."""
@@ -106,9 +104,7 @@ def preview_all(
             first_error = first_error or payload.refused.get(event_idx, event)
             continue
         longest = max(map(len, event.values()), default=0)
-        if longest > 1 and any(
-            each.steps(event, longest) > STEPS_PER_S * time_limit_s for each in candidates
-        ):
+        if longest > 1 and any(each.steps(longest) > STEPS_PER_S * time_limit_s for each in candidates):
             complete = False
             continue
         profile.add(event)

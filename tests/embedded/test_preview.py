@@ -72,8 +72,9 @@ def test_an_unindexable_expression_costs_more() -> None:
 
 
 def test_the_time_limit_is_reported() -> None:
+    costly = " OR ".join(f"a > {n} AND b{n} = 1" for n in range(100))
     assert not Engine().preview("a = 1", iter(dict, None), time_limit_s=0).complete
-    assert not Engine().preview("a = b", [{"a": [1] * 9_000, "b": [2] * 9_000}]).complete
+    assert not Engine().preview(costly, [{"a": [1] * 90_000}]).complete
 
 
 @pytest.mark.parametrize("as_columns", [False, True])

@@ -44,8 +44,8 @@ def test_misses_are_ranked_and_include_subscriptions_that_are_not_valid_yet(http
 
 
 def test_an_event_that_is_invalid_or_too_costly_is_refused(http):
-    load(http, pairs="a < b")
-    for event in ("", "[1]", "{", json.dumps({"a": list(range(3_000)), "b": list(range(3_000))})):
+    load(http, costly=" OR ".join(f"a > {n} AND b{n} = 1" for n in range(100)))
+    for event in ("", "[1]", "{", json.dumps({"a": [1] * 30_000})):
         assert http.post("/console/nearest", json={"event": event}).status_code == 422
 
 

@@ -8,6 +8,7 @@ A bit is set if any value satisfies the predicate. A negated literal reads its c
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 
 import numpy as np
@@ -110,10 +111,10 @@ def _ranked_exactly(raw: RawBatch, names: set[str]) -> dict[str, AttributeEntrie
             for row, value in raw.wide_rows(name).items():
                 values[row] = value
             exact.append((name, numbers, values))
-    rank = {value: at for at, value in enumerate(sorted({one for _, _, values in exact for one in values}))}
+    ordered = sorted(one for _, _, values in exact for one in values)  # wide integers may all have one hash
     attributes = dict(raw.attributes)
     for name, numbers, values in exact:
-        whole = np.array([rank[value] for value in values], np.int64)
+        whole = np.array([bisect_left(ordered, value) for value in values], np.int64)
         ranks = numbers._replace(whole=whole, part=np.zeros(len(whole)))
         attributes[name] = attributes[name]._replace(numbers=ranks)
     return attributes
