@@ -1,9 +1,8 @@
-"""The public methods of `Engine`, and the lock that makes them thread-safe."""
+"""The public methods of `Engine`, which take turns under its lock."""
 
 from __future__ import annotations
 
 import os
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -37,11 +36,12 @@ from pubsub_cluster.embedded.inputs import (
     timestamp_of,
     written_form,
 )
+from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Explanation, Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import CallerError, PubSubError
+from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -55,10 +55,13 @@ from pubsub_cluster.protocol.batch.recent import decode_sample
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
 
 PRIVATE_ROWS_MAX = 1 << 20
+_NOT_PICKLED = frozenset({"_locks", "_table", "_matcher", "_units", "_clock"})
 
 
 class Engine:
     """Subscriptions and matching in this process. It indexes and compacts itself, and threads may share it.
+
+    It can be pickled and copied, and works in a forked child.
 
     Parameters
     ----------
@@ -80,14 +83,14 @@ class Engine:
         injected_clock: bool = False,
         sampling: bool = True,
     ) -> None:
-        self._lock = threading.Lock()
-        self._save_lock = threading.Lock()  # keeps an older state from replacing a newer one
+        self._locks = Locks()
         self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1))
         self._matcher = Matcher(self._table, sampling)
         self._table.registry.linter.real_clock = not injected_clock
         self._units = UnitCheck(schema)
         self._clock = Clock(injected_clock)
         self._has_injected_clock = injected_clock
+        self._sampling = sampling
         self._generation_offset = 0
 
     # -- changes -----------------------------------------------------------------------------------
@@ -164,20 +167,20 @@ class Engine:
 
     def unsubscribe(self, id: str) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
-        with self._lock:
+        with self._locks.state:
             self._table.change(Registry.stage_unsubscribe, id)
 
     def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
         """Remove many subscriptions; return an error or None for each id."""
         results: list[PubSubError | None] = []
         for chunk in chunks_of(ids):
-            with self._lock:
+            with self._locks.state:
                 answers = self._table.change_many(Op.UNSUBSCRIBE, chunk)
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
         return results
 
     def _change(self, stage: Callable[[Registry, Any], Any], item: dict[str, Any]) -> Subscribed:
-        with self._lock:
+        with self._locks.state:
             answer = self._table.change(stage, item)
         if "warnings" in answer:
             report_findings([subscription_from(answer)], set())
@@ -194,7 +197,7 @@ class Engine:
         for chunk in chunks_of(items):  # the caller's iterator and callback run without the lock
             checked = change_items(chunk, fields)
             usable = [item for item in checked if not isinstance(item, PubSubError)]
-            with self._lock:
+            with self._locks.state:
                 answers = iter(self._table.change_many(op, usable))
             for item in checked:
                 answer = item if isinstance(item, PubSubError) else next(answers)
@@ -231,7 +234,7 @@ class Engine:
                     seen=at,
                     remedy="Leave out `at`, or create the Engine with injected_clock=True.",
                 )
-        with self._lock:
+        with self._locks.state:
             rows = self._matcher.match_document(format, document, self._clock.at(at))
             ids: list[str] = self._table.ids[rows].tolist()
             return ids
@@ -253,10 +256,13 @@ class Engine:
             Raise the first refused event's error instead of a `RefusedEventWarning`.
         """
         limits = self._table.limits
-        if not is_splittable(batch):
-            return report_refused(self._publish(batch_payload(batch, limits), at, ids), strict)
-        payloads = split_batch(batch, limits.batch_size_bytes_max, limits.events_per_batch_max)
-        return report_refused(joined_matches([self._publish(one, at, ids) for one in payloads]), strict)
+        try:
+            if not is_splittable(batch):
+                return report_refused(self._publish(batch_payload(batch, limits), at, ids), strict)
+            payloads = split_batch(batch, limits.batch_size_bytes_max, limits.events_per_batch_max)
+            return report_refused(joined_matches([self._publish(one, at, ids) for one in payloads]), strict)
+        except EventError as error:
+            raise error.detached() from None  # its frames refer to it, and that cycle would keep the engine
 
     def _publish(self, payload: Payload, at: int | None, ids: bool) -> Matches:
         table = self._table
@@ -265,7 +271,7 @@ class Engine:
             self._units.look_at(payload)
         if at is not None:
             at = timestamp_of(at)
-        with self._lock:
+        with self._locks.state:
             now_us = self._clock.at(at) if at is None or self._has_injected_clock else at
             offsets, rows, refused = self._matcher.match_batch(payload, now_us)
             return Matches(
@@ -294,7 +300,7 @@ class Engine:
 
         schema, limits = self._table.schema, self._table.limits
         if events is None:
-            with self._lock:
+            with self._locks.state:
                 payloads = iter(decode_sample(self._matcher.recent.encoded()))
         else:
             payloads = split_batch(events, limits.batch_size_bytes_max, limits.events_per_batch_max)
@@ -315,11 +321,11 @@ class Engine:
         format, document = document_of(event)
         header, buffers, _ = payload_from_documents(format, [document])
         check_payload(header, buffers, table.limits)
-        with self._lock:
+        with self._locks.state:
             _, row, _ = self._table.registry.live(id)
             raw = decode_payload(header, buffers, table.schema, table.limits)
             if raw.refused:
-                raise raw.refused[0]
+                raise raw.refused.pop(0)
             (values,) = exact_values(header, buffers, [0], table.schema, table.limits)
             tree = explain(table.expressions([row])[0], values, table.schema)
             return Explanation(id, table.is_in_window(row, self._clock.at(None) if at is None else at), tree)
@@ -335,7 +341,7 @@ class Engine:
 
     def rebuild(self, partition_count: int = 1) -> int:
         """Build the index now instead of during a later match; return its generation. Never required."""
-        with self._lock:
+        with self._locks.state:
             self._matcher.rebuild(partition_count)
             return self.generation
 
@@ -351,7 +357,7 @@ class Engine:
 
     def __contains__(self, id: object) -> bool:
         """Return whether a subscription has this id."""
-        with self._lock:
+        with self._locks.state:
             try:
                 self._table.registry.live(id)
             except CallerError:
@@ -360,14 +366,14 @@ class Engine:
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the ids as of this call, oldest first."""
-        with self._lock:
+        with self._locks.state:
             ids: list[str] = self._table.ids[self._table.live_rows()].tolist()
         return iter(ids)
 
     def subscriptions(self) -> Iterator[Listed]:
         """Iterate over (id, handle, expression) as of this call, oldest first."""
         table = self._table
-        with self._lock:
+        with self._locks.state:
             rows = table.live_rows()
             ids, handles = table.ids[rows].tolist(), table.reader.columns.handle[rows].tolist()
             return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
@@ -379,7 +385,7 @@ class Engine:
         ------
         UnknownIdError
         """
-        with self._lock:
+        with self._locks.state:
             name, row, live = self._table.registry.live(id)
             written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
         metadata = None if live.metadata is None else orjson.loads(live.metadata)
@@ -395,7 +401,7 @@ class Engine:
                 try:
                     results.append(self.describe(id, expression=expressions))
                 except CallerError as error:
-                    results.append(error)
+                    results.append(error.detached())
         return results
 
     # -- files -------------------------------------------------------------------------------------
@@ -408,8 +414,8 @@ class Engine:
         StoreError
             The file cannot be written, or another kind of file has this name.
         """
-        with self._save_lock:
-            with self._lock:
+        with self._locks.saving:
+            with self._locks.state:
                 snapshot = saving.snapshot_of(self._table, time.time_ns() // 1_000)
             saving.write(Path(path), snapshot)
 
@@ -432,9 +438,30 @@ class Engine:
         StoreError, LimitError
             The file is missing, damaged or of an unknown format, or its subscriptions do not fit.
         """
-        saved = saving.SavedEngine(Path(path))
+        snapshot = saving.read(Path(path))
+        saved = saving.settings_of(snapshot.facts)
         if rows_max is None:
-            rows_max = saved.rows_max or max(PRIVATE_ROWS_MAX, 2 * saved.count)
+            rows_max = saved.rows_max or max(PRIVATE_ROWS_MAX, 2 * snapshot.facts["subscriptions"])
         engine = cls(saved.schema, limits or saved.limits, rows_max, injected_clock, sampling)
-        saved.fill(engine._table)
+        saving.fill(engine._table, snapshot)
         return engine
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Return what `save` writes, the clock and all plain attributes, also those of a subclass."""
+        with self._locks.state:
+            facts, groups = saving.snapshot_of(self._table, self._clock.last_us)
+        attributes = {name: value for name, value in vars(self).items() if name not in _NOT_PICKLED}
+        attributes["_generation_offset"] = self.generation
+        return {"facts": facts, "groups": list(groups), "attributes": attributes}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Become an independent copy, which builds its own index."""
+        facts, attributes = state["facts"], state["attributes"]
+        schema, limits, rows_max = saving.settings_of(facts)
+        assert rows_max is not None
+        Engine.__init__(
+            self, schema, limits, rows_max, attributes["_has_injected_clock"], attributes["_sampling"]
+        )
+        saving.fill(self._table, saving.Snapshot(facts, state["groups"]))
+        self._clock.last_us = facts["clock_us"]
+        vars(self).update(attributes)

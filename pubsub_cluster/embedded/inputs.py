@@ -36,7 +36,10 @@ def document_of(event: Event) -> tuple[str, bytes]:
     if type(event) is bytes:
         return "json", event.removeprefix(_BYTE_ORDER_MARK)
     if type(event) is dict:
-        return "msgpack", document_from_dict(event)
+        try:
+            return "msgpack", document_from_dict(event)
+        except EventError as error:
+            raise error.detached() from None  # its frames refer to it, and that cycle would keep the engine
     if isinstance(event, str):
         return document_of(event.encode(errors="backslashreplace"))  # a lone surrogate becomes a JSON escape
     if isinstance(event, bytes | bytearray | memoryview):
@@ -118,6 +121,6 @@ def _change_item(item: Mapping[str, Any], fields: Fields) -> ChangeItem | PubSub
     try:
         return _decode_item(encode_item(item, fields, INT64_MAX))
     except PubSubError as error:
-        return error
+        return error.detached()
     except msgspec.DecodeError as error:
         return CallerError("the item is not valid JSON", seen=str(error))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from typing import NamedTuple
 
 import numpy as np
@@ -21,7 +20,7 @@ BATCH_SIZE_BYTES_MAX = 1 << 20
 CALL_S_MAX = 0.5
 """CPU time after which a batch is left to the kernels."""
 ATTRIBUTE_VALUES_MAX = 512
-"""Bounds the time of one predicate: comparing two attributes tries every pair of their values."""
+"""Bounds the time of one predicate, which cannot be interrupted."""
 TESTS_PER_CLOCK_READING = 64
 
 
@@ -30,7 +29,7 @@ class MatchedRows(NamedTuple):
 
     offsets: I8
     rows: I4
-    refused: Mapping[int, EventError]
+    refused: dict[int, EventError]
 
 
 class Interpreter:
@@ -62,7 +61,7 @@ class Interpreter:
         for event_idx, event in enumerate(flat_events(payload, table.schema, table.limits)):
             if isinstance(event, EventError):
                 event.fields["event_index"] = event_idx
-                refused[event_idx] = event
+                refused[event_idx] = event.detached()
             elif (holding := self._holding(event, started_s + CALL_S_MAX)) is None:
                 return None
             else:

@@ -102,7 +102,7 @@ class Matcher:
         check_payload(payload.header, payload.buffers, self._table.limits)
         _, rows, refused = self.match_batch(payload, now_us)
         if refused:
-            raise refused[0]
+            raise refused.pop(0)  # a local reference would form a cycle with its traceback
         return rows
 
     def _recover_from(self, error: BaseException) -> None:

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 import itertools
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,14 +20,14 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change, read_groups, write_groups
-from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter, opened
+from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 
 
 class Snapshot(NamedTuple):
-    """What `write` stores; later changes of the engine do not affect it."""
+    """What is saved or pickled; later changes of the engine do not affect it."""
 
     facts: dict[str, Any]
-    changes: Iterator[Change]
+    groups: Iterable[list[Change]]
 
 
 def snapshot_of(table: SubscriptionTable, clock_us: int) -> Snapshot:
@@ -42,7 +42,8 @@ def snapshot_of(table: SubscriptionTable, clock_us: int) -> Snapshot:
         "clock_us": clock_us,
         "engine": {"limits": limits, "rows_max": table.live_max},
     }
-    return Snapshot(facts, _live_changes(table))
+    changes = _live_changes(table)
+    return Snapshot(facts, iter(lambda: list(itertools.islice(changes, GROUP_CHANGES)), []))
 
 
 def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
@@ -62,8 +63,7 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
 
 def write(path: Path, snapshot: Snapshot) -> None:
     """Replace a file atomically and durably; raises `StoreError`."""
-    facts, changes = snapshot
-    groups = iter(lambda: list(itertools.islice(changes, GROUP_CHANGES)), [])
+    facts, groups = snapshot
     try:
         path = Path(os.path.realpath(path))  # replace the target of a link, not the link
         check_backup_path(path)
@@ -78,44 +78,45 @@ def write(path: Path, snapshot: Snapshot) -> None:
         ) from error
 
 
-class SavedEngine:
-    """A saved engine or a cluster's backup, checked for damage; raises `StoreError`.
+def read(path: Path) -> Snapshot:
+    """Return a saved engine or a cluster's backup, checked for damage; raises `StoreError`."""
+    with opened(path, BACKUP_KIND) as file:
+        file.check()
+    # The file stays mapped while it is referenced.
+    return Snapshot(file.facts, (group for _, group in read_groups(file)))
 
-    Attributes
-    ----------
-    schema : Schema
-    limits : Limits
-    rows_max : int or None
-        None in a cluster's backup.
-    count : int
-        Subscriptions.
-    """
 
-    def __init__(self, path: Path) -> None:
-        with opened(path, BACKUP_KIND) as file:
-            file.check()
-        self._file: PackedFile = file  # stays mapped while it is referenced
-        settings = file.facts.get("engine", {})
-        known = dataclasses.asdict(DEFAULT_LIMITS)
-        self.schema = Schema.from_json(orjson.loads(file.facts["schema"]))
-        self.limits = Limits(**{k: v for k, v in settings.get("limits", {}).items() if k in known})
-        self.rows_max: int | None = settings.get("rows_max")
-        self.count: int = file.facts["subscriptions"]
+class Settings(NamedTuple):
+    """The arguments of `Engine` that a snapshot has; `rows_max` is None in a cluster's backup."""
 
-    def fill(self, table: SubscriptionTable) -> None:
-        """Put the subscriptions in an empty table; raises `LimitError` or `StoreError`."""
-        remedy = "Load the file with a larger rows_max, or larger limits."
-        check_limit("subscriptions_max", self.count, table.live_max, "saved subscriptions", remedy)
-        try:
-            for _, changes in read_groups(self._file):
-                table.restore(changes)
-        except StartError as error:
-            raise StoreError(error.condition, seen=error.seen, limit=error.limit, remedy=remedy) from error
-        if table.registry.live_count != self.count:
-            raise StoreError(
-                "the file has another number of subscriptions than it declares",
-                seen=table.registry.live_count,
-                limit=self.count,
-                remedy="It is damaged. Use another one.",
-            )
-        table.registry.start_at(self._file.facts["version"], self._file.facts["next_handle"])
+    schema: Schema
+    limits: Limits
+    rows_max: int | None
+
+
+def settings_of(facts: dict[str, Any]) -> Settings:
+    """Return the settings in the facts of a snapshot."""
+    settings, known = facts.get("engine", {}), dataclasses.asdict(DEFAULT_LIMITS)
+    limits = Limits(**{k: v for k, v in settings.get("limits", {}).items() if k in known})
+    return Settings(Schema.from_json(orjson.loads(facts["schema"])), limits, settings.get("rows_max"))
+
+
+def fill(table: SubscriptionTable, snapshot: Snapshot) -> None:
+    """Put the subscriptions of a snapshot in an empty table; raises `LimitError` or `StoreError`."""
+    facts, count = snapshot.facts, snapshot.facts["subscriptions"]
+    remedy = "Load the file with a larger rows_max, or larger limits."
+    check_limit("subscriptions_max", count, table.live_max, "saved subscriptions", remedy)
+    table.reserve(count)
+    try:
+        for changes in snapshot.groups:
+            table.restore(changes)
+    except StartError as error:
+        raise StoreError(error.condition, seen=error.seen, limit=error.limit, remedy=remedy) from error
+    if table.registry.live_count != count:
+        raise StoreError(
+            "the file has another number of subscriptions than it declares",
+            seen=table.registry.live_count,
+            limit=count,
+            remedy="It is damaged. Use another one.",
+        )
+    table.registry.start_at(facts["version"], facts["next_handle"])

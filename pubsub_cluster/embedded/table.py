@@ -1,10 +1,10 @@
-"""The subscriptions of an engine: a private catalogue that compacts itself, with ids and sources by row."""
+"""The subscriptions of an engine: a private catalogue that grows and compacts itself."""
 
 from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Sequence
-from typing import Any, TypeGuard
+from typing import Any, NamedTuple, TypeGuard
 
 import numpy as np
 import numpy.typing as npt
@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.subscriptions.staging import Answer
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.sources import Sources
 from pubsub_cluster.language.arrays import I4
-from pubsub_cluster.language.errors import LimitError, PubSubError
+from pubsub_cluster.language.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
@@ -26,12 +26,23 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, Catal
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy
 from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
-from pubsub_cluster.shm.catalogue.store import CatalogueStore, rows_for
+from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, rows_for
 from pubsub_cluster.shm.files.change_groups import Change
 
 DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
 SETTLED_BUCKETS = 1 << 14
+ROOM_ROWS_FIRST = 1 << 13
+"""The size of a new catalogue. Its pages count towards `ulimit -d` even while they are untouched."""
+ROOM_FACTOR = 8
+
+
+class _Mark(NamedTuple):
+    """A state between changes. It stays intact: rows are append-only, and removals carry their version."""
+
+    counts: CatalogueCounts
+    version: int
+    next_handle: int
 
 
 class SubscriptionTable:
@@ -40,9 +51,9 @@ class SubscriptionTable:
     Attributes
     ----------
     registry : Registry
-        Replaced after an interrupted change.
+        Replaced by growth, and after an interrupted change.
     reader : CatalogueReader
-        Replaced by compaction, which renumbers the rows.
+        Replaced by these and by compaction, which all renumber the rows.
     ids : object[at least rows]
         The id of each row, so that a match decodes nothing.
     sources : Sources
@@ -51,7 +62,8 @@ class SubscriptionTable:
     def __init__(self, schema: Schema, limits: Limits, rows_max: int) -> None:
         self.schema, self.limits = schema, limits
         self.live_max = min(rows_max, limits.subscriptions_max)
-        catalogue = CatalogueWriter.in_memory(rows_for(self.live_max))
+        self._room_rows = ROOM_ROWS_FIRST
+        catalogue = CatalogueWriter(self._new_store(self._room_rows))
         bounded = dataclasses.replace(limits, subscriptions_max=self.live_max)
         self.registry = Registry(catalogue, schema, bounded)
         self.reader = CatalogueReader.of(catalogue)
@@ -59,11 +71,14 @@ class SubscriptionTable:
         self.sources = Sources()
         self._row_count = 0
 
+    def __del__(self) -> None:
+        if hasattr(self, "registry"):
+            _free(self.registry)
+
     def change(self, stage: Callable[[Registry, Any], tuple[Change, Answer]], item: Any) -> Answer:
         """Apply one change, given the registry's method that stages it; raises `CallerError`."""
         self._compact_if_due()
-        registry = self.registry
-        counts, version = registry.catalogue.counts(), registry.version
+        registry, mark = self.registry, self._mark()
         changes: list[Change] = []
         try:
             change, answer = stage(registry, item)
@@ -71,13 +86,16 @@ class SubscriptionTable:
             self._apply(changes)
         except BaseException as error:
             if changes or not isinstance(error, PubSubError):
-                self._recover(counts, version, changes)
+                self._recover(mark, changes)
                 raise
             registry.rollback()
             self._set_remedy(error)
-            if not (self._is_pool_full(error) and registry.dead_count):
+            if self._needs_growth(error):
+                self._rebuild(mark, self._room_rows * ROOM_FACTOR)
+            elif _is_pool_full(error) and registry.dead_count:
+                self.compact()
+            else:
                 raise
-            self.compact()
             return self.change(stage, item)
         return answer
 
@@ -85,7 +103,7 @@ class SubscriptionTable:
     def change_many(self, op: Op, items: Sequence[Any]) -> list[Answer | PubSubError]:
         """Apply changes of one kind in order; a refused one has its error in its place."""
         self._compact_if_due()
-        counts, version = self.registry.catalogue.counts(), self.registry.version
+        mark, needs_growth = self._mark(), False
         changes: list[Change] = []
         results: list[Answer | PubSubError] = []
         try:
@@ -95,15 +113,21 @@ class SubscriptionTable:
                     results.append(staged[1])
                 elif not isinstance(staged, PubSubError):
                     raise staged
-                elif self._is_pool_full(staged):
+                elif _is_pool_full(staged):
+                    needs_growth = self._needs_growth(staged.detached())
                     break
                 else:
                     self._set_remedy(staged)
-                    results.append(staged)
-            self._apply(changes)
+                    results.append(staged.detached())
+            if not needs_growth:
+                self._apply(changes)
         except BaseException:
-            self._recover(counts, version, changes)
+            self._recover(mark, changes)
             raise
+        if needs_growth:
+            self.registry.rollback()
+            self._rebuild(mark, self._room_rows * ROOM_FACTOR)
+            return self.change_many(op, items)
         if len(results) < len(items):  # the rest goes one by one, with compaction where it helps
             self.registry.rollback()
             stage = Registry.stage_subscribe if op is Op.SUBSCRIBE else Registry.stage_update
@@ -111,13 +135,29 @@ class SubscriptionTable:
                 try:
                     results.append(self.change(stage, item))
                 except PubSubError as error:
-                    results.append(error)
+                    results.append(error.detached())
         return results
 
     def restore(self, changes: list[Change]) -> None:
         """Apply changes that already have their versions and handles; raises `StartError`."""
-        self.registry.replay(lambda: changes)
-        self._record(changes)
+        mark = self._mark()
+        try:
+            self.registry.replay(lambda: changes)
+        except StartError as error:
+            if not self._needs_growth(error.__cause__):
+                raise
+            self._rebuild(mark, self._room_rows * ROOM_FACTOR)
+            self.restore(changes)
+        else:
+            self._record(changes)
+
+    def reserve(self, row_count: int) -> None:
+        """Grow at once for so many rows, which saves copying them on the way."""
+        room_rows = self._room_rows
+        while room_rows < row_count:
+            room_rows *= ROOM_FACTOR
+        if room_rows > self._room_rows:
+            self._rebuild(self._mark(), room_rows)
 
     def live_rows(self) -> I4:
         """Return the rows of all subscriptions, oldest first."""
@@ -142,7 +182,7 @@ class SubscriptionTable:
         """Move the live rows to a new catalogue; ids and handles stay the same."""
         registry, rows = self.registry, self.live_rows()
         ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
-        store = CatalogueStore.private(rows_for(self.live_max))
+        store = self._new_store(self._room_rows)
         copied = copy_live_rows(self.reader.columns, registry.catalogue.counts(), registry.version, store)
         registry.finish_move(registry.begin_move(Copy(store, *copied, registry.version)))
         self.ids, self.sources, self._row_count = ids, sources, len(rows)
@@ -156,9 +196,22 @@ class SubscriptionTable:
         if dead >= DEAD_ROWS_MIN and dead >= DEAD_SHARE_MAX * live:
             self.compact()
 
-    def _is_pool_full(self, error: BaseException) -> bool:
-        """Distinguish a full pool, which a few large dead rows can cause, from too many live rows."""
-        return _is_capacity(error) and error.limit != self.live_max
+    def _mark(self) -> _Mark:
+        return _Mark(self.registry.catalogue.counts(), self.registry.version, self.registry.next_handle)
+
+    def _new_store(self, room_rows: int) -> CatalogueStore:
+        try:
+            return CatalogueStore.private(rows_for(self.live_max), room_rows)
+        except SegmentError as error:
+            error.remedy = f"{error.remedy} An Engine with a smaller rows_max reserves less."
+            raise
+
+    def _needs_growth(self, error: BaseException | None) -> bool:
+        """Return whether a pool is full that has not reached its final size."""
+        if not _is_pool_full(error):
+            return False
+        final_size: int = getattr(capacity_for(rows_for(self.live_max)), error.fields["pool"])
+        return bool(error.limit < final_size)
 
     def _set_remedy(self, error: BaseException) -> None:
         if _is_capacity(error):
@@ -170,15 +223,22 @@ class SubscriptionTable:
         self._record(changes)
 
     @interrupt_deferred()
-    def _recover(self, counts: CatalogueCounts, version: int, changes: list[Change]) -> None:
-        """Rebuild the table as it was at `version`, then repeat the `changes` that were interrupted.
+    def _recover(self, mark: _Mark, changes: list[Change]) -> None:
+        """Go back to `mark`, then repeat the `changes` that were interrupted.
 
-        Rows are append-only and removals carry their version, so that state is intact wherever the exception
-        came. Deferring Ctrl-C instead would add two system calls to every change.
+        Deferring Ctrl-C instead would add two system calls to every change.
         """
+        self._rebuild(mark, self._room_rows)
+        for change in changes:  # one by one, because a replay skips superseded changes
+            self.restore([change])
+
+    @interrupt_deferred()
+    def _rebuild(self, mark: _Mark, room_rows: int) -> None:
+        """Put the table as it was at `mark` in a new catalogue and registry."""
+        counts, version, next_handle = mark
         old, rows = self.registry, live_rows(self.reader.columns, counts.rows, version)
         ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
-        store = CatalogueStore.private(rows_for(self.live_max))
+        store = self._new_store(room_rows)
         copied, _ = copy_live_rows(self.reader.columns, counts, version, store)
         reader = CatalogueReader.of(CatalogueWriter(store))
         attributes = {reader.attribute_name(number): number for number in range(copied.attributes)}
@@ -189,11 +249,11 @@ class SubscriptionTable:
         registry.linter.real_clock = old.linter.real_clock
         # An engine never reads the versions of rows, and consecutive ones take no memory.
         registry.adopt_rows(ids.tolist(), old.all_metadata(), np.arange(1, len(rows) + 1))
-        registry.start_at(version, old.next_handle)
+        registry.start_at(version, next_handle)
         self.registry, self.reader = registry, CatalogueReader.of(catalogue)
         self.ids, self.sources, self._row_count = ids, sources, len(rows)
-        for change in changes:  # one by one, because a replay skips superseded changes
-            self.restore([change])
+        self._room_rows = room_rows
+        _free(old)
 
     def _record(self, changes: list[Change]) -> None:
         row = self._row_count
@@ -207,5 +267,16 @@ class SubscriptionTable:
         self._row_count = row
 
 
-def _is_capacity(error: BaseException) -> TypeGuard[LimitError]:
+def _free(registry: Registry) -> None:
+    """Break the cycle between a registry and its staging area, which would keep the catalogue mapped."""
+    live_count = registry.live_count  # `len(engine)` takes no lock, and may be about to read it
+    registry.__dict__ = {"live_count": live_count}
+
+
+def _is_pool_full(error: BaseException | None) -> TypeGuard[LimitError]:
+    """Distinguish a full pool, which a few large dead rows can cause, from too many live rows."""
+    return _is_capacity(error) and "pool" in error.fields
+
+
+def _is_capacity(error: BaseException | None) -> TypeGuard[LimitError]:
     return isinstance(error, LimitError) and error.fields.get("limit_name") == "subscriptions_max"

@@ -175,9 +175,12 @@ class CatalogueStore:
         return cls(FamilySegment.attach(FAMILY, name, writable=True), counts)
 
     @classmethod
-    def private(cls, rows_max: int) -> CatalogueStore:
-        """Create a store in private memory."""
-        return cls(FamilySegment.private(FAMILY, capacity_for(rows_max)._asdict()))
+    def private(cls, rows_max: int, room_rows: int | None = None) -> CatalogueStore:
+        """Create a store in private memory; with `room_rows`, no pool is larger than so many rows need."""
+        capacity = capacity_for(rows_max)
+        if room_rows is not None:
+            capacity = CatalogueCounts(*map(min, capacity, (room_rows * each for each in CAPACITY_PER_ROW)))
+        return cls(FamilySegment.private(FAMILY, capacity._asdict()))
 
     def make_room(self, counts: CatalogueCounts) -> None:
         """Make sure that items up to `counts` can be written.
@@ -216,4 +219,5 @@ def _full(symbol: str, needed: int, capacity: int) -> LimitError:
         limit=capacity,
         remedy="Remove unused subscriptions, or restart the cluster with a larger subscriptions_max",
         limit_name="subscriptions_max",
+        pool=symbol,
     )

@@ -15,6 +15,7 @@ from __future__ import annotations
 import errno
 import mmap
 import os
+import resource
 import sys
 from multiprocessing import shared_memory
 from types import FunctionType
@@ -180,7 +181,14 @@ class PrivateSegment(_Views):
         try:
             self._buffer = memoryview(mmap.mmap(-1, size_bytes, flags=flags))
         except (OSError, ValueError, OverflowError) as error:
-            raise SegmentError("cannot map private memory", seen=size_bytes, remedy=str(error)) from error
+            limits = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
+            limit = min((each for each in limits if each != resource.RLIM_INFINITY), default=None)
+            raise SegmentError(
+                f"cannot map private memory: {getattr(error, 'strerror', error)}",
+                seen=f"{size_bytes:,} more bytes",
+                limit=None if limit is None else f"{limit:,} bytes in the process",
+                remedy="Free memory, or raise the limits `ulimit -d` and `ulimit -v`.",
+            ) from error
 
     def reserve(self, offset_bytes: int, length_bytes: int) -> None:
         """Do nothing: the kernel gives private pages on first touch."""

@@ -40,7 +40,7 @@ def complete(
             )
         except EventError as error:
             error.fields["event_index"] = event
-            flat.refused[event] = error
+            flat.refused[event] = error.detached()
             decoded[event] = {}
     return _append_events(flat, len(view), decoded, names) if decoded else flat
 

@@ -68,7 +68,7 @@ class SingleEventMatcher:
             More matches than ``limits.matches_per_batch_max``.
         """
         if event.refused:
-            raise event.refused[0]
+            raise event.refused.pop(0)  # the batch is kept, and the traceback would keep the caller's frames
         base, encoded = self._base, None
         layout_rows = delta_rows = _NO_ROWS
         layout_count = delta_count = 0

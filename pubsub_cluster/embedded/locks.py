@@ -1,0 +1,91 @@
+"""The locks of an engine, and what a fork does with them.
+
+A child process has only the thread that forked. A call that another thread was making would stay half done
+there, with its lock held for ever. So a fork waits until no engine is in a call.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import threading
+import time
+import weakref
+from contextlib import AbstractContextManager
+from typing import NoReturn
+
+from pubsub_cluster.language.errors import CallerError
+
+FORK_WAIT_S_MAX = 60.0
+"""Without a limit, a signal handler that forks would wait for the very call that it interrupted."""
+
+
+class Locks:
+    """Use each attribute in a ``with`` statement, and do not keep it: a fork replaces it in the child.
+
+    Attributes
+    ----------
+    state
+        Guards the subscriptions and the index.
+    saving
+        Keeps an older state from replacing a newer one in a file.
+    """
+
+    def __init__(self) -> None:
+        self.state: AbstractContextManager[object]
+        self.state = self._state = threading.Lock()
+        self.saving = threading.Lock()
+        _instances[next(_numbers)] = self
+
+
+class _Abandoned(AbstractContextManager[object]):
+    def __enter__(self) -> NoReturn:
+        raise CallerError(
+            "this process was forked while a call was using the engine, so its copy is incomplete",
+            limit=f"a fork waits {FORK_WAIT_S_MAX:g} s for a call",
+            remedy="Fork between calls, or pickle the engine and send it to the child.",
+        )
+
+    def __exit__(self, *_: object) -> None:
+        pass
+
+
+class _Fork(threading.local):
+    held: tuple[Locks, ...] | list[Locks] = ()
+
+
+_instances: weakref.WeakValueDictionary[int, Locks] = weakref.WeakValueDictionary()
+_numbers = itertools.count()
+_fork = _Fork()
+
+
+def _all_locks() -> list[Locks]:
+    """Return them oldest first, so that two threads that fork cannot deadlock."""
+    return [locks for reference in _instances.valuerefs() if (locks := reference()) is not None]
+
+
+def _before_fork() -> None:
+    held: list[Locks] = []
+    _fork.held, deadline_s = held, time.monotonic() + FORK_WAIT_S_MAX
+    for locks in _all_locks():
+        if locks.state is locks._state and locks._state.acquire(
+            timeout=max(deadline_s - time.monotonic(), 0)
+        ):
+            held.append(locks)
+
+
+def _release() -> None:
+    held, _fork.held = _fork.held, ()
+    for locks in held:
+        locks._state.release()
+
+
+def _in_child() -> None:
+    _release()
+    for locks in _all_locks():
+        locks.saving = threading.Lock()
+        if locks._state.locked():
+            locks.state = _Abandoned()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_release, after_in_child=_in_child)
