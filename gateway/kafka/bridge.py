@@ -1,7 +1,8 @@
 """The bridge's loop: consume, match, produce, and only then let the offsets be committed.
 
 Batches pass each stage in order and none is skipped, so a stored offset covers only finished records. The
-cluster matches one batch while the loop produces the previous one and consumes the next.
+cluster matches one batch while the loop produces the previous one and consumes the next. Every wait is
+short, because a consumer that is not polled loses its partitions and holds up its group's rebalances.
 """
 
 from __future__ import annotations
@@ -9,33 +10,27 @@ from __future__ import annotations
 import logging
 import math
 import time
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
 from pubsub_cluster.client import Client
-from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, describe, new_client
+from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, new_client
+from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERVAL_S, describe
 from pubsub_cluster.gateway.kafka.matching import MatchRequest, Outcome
-from pubsub_cluster.gateway.kafka.outbox import POLL_S, Outbox
+from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends, read_positions, store
+from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.records import Outgoing, dead_letter, document_of, results
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.language.errors import ForbiddenError, PubSubError
 
 BATCHES_PENDING_MAX = 128  # more than the cluster can answer within the producer's `linger.ms`
 STOP_S_MAX = 10.0
-WARNING_INTERVAL_S = 10.0
-# The consumer recovers from these by itself. Others, such as undecodable data, could make it skip records.
-TRANSIENT_ERRORS = (
-    KafkaError._MAX_POLL_EXCEEDED,
-    KafkaError._PARTITION_EOF,
-    KafkaError._TRANSPORT,
-    KafkaError._TIMED_OUT,
-    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
-    KafkaError.COORDINATOR_NOT_AVAILABLE,
-    KafkaError.NOT_COORDINATOR,
-)
+POLL_S = 0.05
+UNPOLLED_S_MAX = 5.0
 
 log = logging.getLogger(__name__)
 
@@ -50,9 +45,10 @@ class Totals:
     tombstone_count: int = 0
 
 
-class _InFlight(NamedTuple):
-    records: list[Message]
+class _Batch(NamedTuple):
     events: list[Message]  # the records that are not tombstones
+    tombstone_count: int
+    offsets: list[TopicPartition]
     request: MatchRequest
 
 
@@ -62,11 +58,14 @@ class Bridge:
     def __init__(self, client: Client, settings: Settings) -> None:
         self.totals = Totals()
         self._client, self._settings = client, settings
+        self._commits = CommitMonitor(settings)
         self._producer = new_client(Producer, "producer", settings)
-        self._consumer = new_client(Consumer, "consumer", settings)
+        self._consumer = new_client(Consumer, "consumer", settings, on_commit=self._commits.on_commit)
         self._size_bytes_max = settings.record_size_bytes_max()
-        self._outbox = Outbox(self._producer, self._check_deadline)
-        self._in_flight: _InFlight | None = None
+        self._unpolled_s_max = min(UNPOLLED_S_MAX, settings.poll_interval_s_max() / 3)
+        self._batches: deque[_Batch] = deque()  # only the first is in flight, so listeners keep the order
+        self._outbox = Outbox(self._producer)
+        self._is_paused = False
         self._deadline_s = math.inf
         self._warned_s = -math.inf
         self._failure: BaseException | None = None
@@ -77,13 +76,16 @@ class Bridge:
 
     def run(self) -> None:
         """Process records until `stop`. After an error, unfinished records remain uncommitted."""
-        with closing_clients(self._consumer, self._producer):
+        with closing_clients(self._consumer, self._producer, self._settings):
             try:
                 self._subscribe()
                 while self._deadline_s == math.inf:
-                    self._advance(self._consume())
-                    self._store_offsets(BATCHES_PENDING_MAX)
-                self._drain()
+                    read_ahead = 1 if self._read() else 0
+                    self._set_paused(not self._work(read_ahead, BATCHES_PENDING_MAX))
+                while not self._work(0, 0):
+                    self._check_deadline()
+                    self._set_paused(True)
+                    self._read()
             except BaseException as error:
                 self._failure = error
                 if not isinstance(error, KafkaException):
@@ -109,32 +111,63 @@ class Bridge:
         log.info("joining the group %s", settings.client_properties("consumer")["group.id"])
         self._consumer.subscribe(list(settings.inputs), on_assign=self._on_assign, on_revoke=self._on_revoke)
 
-    def _consume(self) -> list[Message]:
+    def _read(self) -> bool:
+        """Poll the consumer, which also runs its callbacks; return whether there were records."""
         messages = self._consumer.consume(self._settings.batch_records, POLL_S)
         if self._failure is not None:
             raise self._failure
+        self._commits.check()
         records = []
         for message in messages:
             if (error := message.error()) is None:
                 records.append(message)
-            elif error.code() in TRANSIENT_ERRORS:
+            elif error.code() in RETRIABLE_ERRORS:
                 log.warning("%s", describe(error, self._settings))
             else:
                 raise KafkaException(error)
-        return records
-
-    def _advance(self, records: list[Message]) -> None:
-        """Finish the batch in flight and send the next. With only one in flight, listeners keep the order."""
-        previous, self._in_flight = self._in_flight, None
-        outcomes = previous.request.outcomes() if previous else []
-        if records:
+        if records or not self._batches:  # a transaction marker moves the position without a record
             events = [record for record in records if record.value() is not None]
-            request = MatchRequest(self._client, list(map(document_of, events)), self._check_deadline)
-            self._in_flight = _InFlight(records, events, request)
-        if previous:
-            self._outbox.write(previous.records, self._outgoing(previous.events, outcomes))
-            self.totals.tombstone_count += len(previous.records) - len(previous.events)
-            self.totals.record_count += len(previous.records)
+            request = MatchRequest(self._client, list(map(document_of, events)))
+            offsets = read_positions(self._consumer)
+            self._batches.append(_Batch(events, len(records) - len(events), offsets, request))
+            self._batches[0].request.start()
+        return bool(records)
+
+    def _work(self, unmatched_max: int, pending_max: int) -> bool:
+        """Work until only so many batches wait for the cluster and for Kafka; False if time ran out."""
+        end_s = time.monotonic() + self._unpolled_s_max
+        self._outbox.poll(0)
+        while True:
+            for offsets in self._outbox.acknowledged():
+                store(self._consumer, offsets)
+            if len(self._batches) > unmatched_max and not self._outbox.is_full:
+                self._match_first()
+            elif len(self._outbox) > pending_max or self._outbox.is_full:
+                self._outbox.poll(POLL_S)
+            else:
+                return True
+            if time.monotonic() > min(end_s, self._deadline_s):
+                return False
+
+    def _match_first(self) -> None:
+        """Wait briefly for the batch in flight. Once it is answered, send the next and write the results."""
+        outcomes = self._batches[0].request.outcomes(POLL_S)
+        if outcomes is None:
+            self._outbox.poll(0)
+            return
+        batch = self._batches.popleft()
+        if self._batches:
+            self._batches[0].request.start()
+        self._outbox.write(batch.offsets, self._outgoing(batch.events, outcomes))
+        self.totals.tombstone_count += batch.tombstone_count
+        self.totals.record_count += len(batch.events) + batch.tombstone_count
+
+    def _set_paused(self, is_paused: bool) -> None:
+        if is_paused:  # every time, since partitions may have been assigned in between
+            self._consumer.pause(self._consumer.assignment())
+        elif self._is_paused:
+            self._consumer.resume(self._consumer.assignment())
+        self._is_paused = is_paused
 
     def _outgoing(self, events: list[Message], outcomes: list[Outcome]) -> Iterator[tuple[str, Outgoing]]:
         settings = self._settings
@@ -158,27 +191,22 @@ class Bridge:
                 self._settings.dead_letters,
             )
 
-    def _store_offsets(self, pending_max: int) -> None:
-        for record in self._outbox.acknowledged(pending_max):
-            try:
-                self._consumer.store_offsets(message=record)
-            except KafkaException as error:
-                if error.args[0].code() != KafkaError._STATE:  # the partition's new owner repeats the records
-                    raise
-
-    def _drain(self) -> None:
-        self._advance([])
-        self._store_offsets(0)
-
     def _on_assign(self, _: Consumer, partitions: list[TopicPartition]) -> None:
+        try:
+            if self._settings.starts_at_end():
+                commit_ends(self._consumer, partitions, self._settings)
+        except Exception as error:  # `_read` raises it, outside librdkafka's callback
+            self._failure = error
         log.info("assigned: %s", ", ".join(f"{one.topic}/{one.partition}" for one in partitions) or "nothing")
 
     def _on_revoke(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        """Finish what was read, so that the next owner need not repeat it."""
+        """Finish what was read if that is quick, so that the next owner need not repeat it."""
         if self._failure is None:  # after a failure, a later batch's offsets would cover the failed one
             try:
-                self._drain()
-            except Exception as error:  # `_consume` raises it, outside librdkafka's callback
+                self._work(0, 0)
+                if self._is_paused:  # they would still be paused when they are assigned again
+                    self._consumer.resume(partitions)
+            except Exception as error:
                 self._failure = error
 
     def _check_deadline(self) -> None:

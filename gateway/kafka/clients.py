@@ -1,4 +1,4 @@
-"""Creates the Kafka clients, and reports their logs and errors without secrets."""
+"""Creates and closes the Kafka clients, and passes on their logs without secrets."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from typing import Any, TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 
+from pubsub_cluster.gateway.kafka.errors import describe
+from pubsub_cluster.gateway.kafka.offsets import COMMIT_REMEDY, commit_stored
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.language.errors import CallerError, PubSubError
 
@@ -32,10 +34,12 @@ class _RedactingLogger:
             log.log(level, "%s", self._settings.redacted(text))
 
 
-def new_client(kind: Callable[[dict[str, Any]], _Client], role: str, settings: Settings) -> _Client:
+def new_client(
+    kind: Callable[[dict[str, Any]], _Client], role: str, settings: Settings, **callbacks: Any
+) -> _Client:
     """Return the ``consumer`` or the ``producer``, or raise `CallerError`."""
     try:
-        return kind({**settings.client_properties(role), "logger": _RedactingLogger(settings)})
+        return kind({**settings.client_properties(role), "logger": _RedactingLogger(settings), **callbacks})
     except (KafkaException, TypeError, ValueError) as error:
         raise CallerError(
             f"the Kafka {role}'s properties are invalid",
@@ -45,10 +49,16 @@ def new_client(kind: Callable[[dict[str, Any]], _Client], role: str, settings: S
 
 
 @contextlib.contextmanager
-def closing_clients(consumer: Consumer, producer: Producer) -> Iterator[None]:
-    """On exit, commit the stored offsets, leave the group and drop undelivered records."""
+def closing_clients(consumer: Consumer, producer: Producer, settings: Settings) -> Iterator[None]:
+    """On exit, commit the stored offsets, leave the group and drop undelivered records.
+
+    Raises `PubSubError` if that commit fails, unless another error is on its way.
+    """
+    commit_error: KafkaError | None = KafkaError(KafkaError._TIMED_OUT, f"no answer in {CLOSE_S_MAX:.0f} s")
 
     def close() -> None:
+        nonlocal commit_error
+        commit_error = commit_stored(consumer)  # `close` commits too, but does not tell the result
         consumer.close()
         producer.purge()
         producer.close()
@@ -61,12 +71,13 @@ def closing_clients(consumer: Consumer, producer: Producer) -> Iterator[None]:
         thread.start()
         thread.join(CLOSE_S_MAX)
         if thread.is_alive():
-            log.warning("Kafka does not respond; the next start may repeat the last records")
-
-
-def describe(error: object, settings: Settings) -> str:
-    """Return the text of a Kafka error."""
-    return settings.redacted(error.str() if isinstance(error, KafkaError) else str(error))
+            log.warning("Kafka does not respond; closing without it")
+    if commit_error is not None:
+        raise PubSubError(
+            "the last offsets could not be committed",
+            seen=describe(commit_error, settings),
+            remedy=COMMIT_REMEDY,
+        )
 
 
 def check_topic(client: Consumer | Producer, topic: str, settings: Settings) -> None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import logging
 import time
 import uuid
-from collections.abc import Callable
+from collections import deque
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from pubsub_cluster.client import Client, Matches, Pending
@@ -21,52 +21,76 @@ Outcome: TypeAlias = list[str] | PubSubError
 log = logging.getLogger(__name__)
 
 
+@dataclass(slots=True)
+class _Part:
+    documents: list[bytes]
+    batch_id: str = field(default_factory=lambda: uuid.uuid4().hex)  # kept for retries, to notify only once
+    pending: Pending | None = None
+
+
 class MatchRequest:
-    """A batch that is sent at once and answered by `outcomes`; `on_wait` may raise to end the retries."""
+    """A batch on its way through the cluster. No call waits for longer than it is told to."""
 
-    def __init__(self, client: Client, documents: list[bytes], on_wait: Callable[[], None]) -> None:
-        self._client, self._documents, self._on_wait = client, documents, on_wait
-        self._batch_id = uuid.uuid4().hex  # kept for retries, so that listeners are notified once
-        self._pending: Pending | None = None
-        with contextlib.suppress(PubSubError):  # `outcomes` sends it again and handles the error
-            self._pending = self._send() if documents else None
+    def __init__(self, client: Client, documents: list[bytes]) -> None:
+        self._client = client
+        self._parts = deque([_Part(documents)] if documents else [])  # only the first is in flight
+        self._outcomes: list[Outcome] = []
+        self._retry_at_s: float | None = None
 
-    def outcomes(self) -> list[Outcome]:
-        """Return an outcome for each document. Errors that no document caused are retried or raised."""
-        if not self._documents:
-            return []
-        try:
-            matches = self._wait()
-        except (LimitError, PoisonBatchError) as error:
-            middle = len(self._documents) // 2
-            if not middle:
-                return [error.detached()]
-        else:
-            outcomes: list[Outcome] = list(map(matches.ids_of, range(len(matches))))
-            for document_idx, refusal in matches.refused.items():
-                outcomes[document_idx] = refusal
-            return outcomes
-        halves = self._documents[:middle], self._documents[middle:]
-        return [one for half in halves for one in MatchRequest(self._client, half, self._on_wait).outcomes()]
+    def start(self) -> None:
+        """Send the batch ahead of `outcomes`."""
+        if self._parts and self._retry_at_s is None:
+            with contextlib.suppress(PubSubError):  # `outcomes` sends it again and handles the error
+                self._sent(self._parts[0])
 
-    def _send(self) -> Pending:
-        # Not NDJSON: a record is one event, however many lines it has.
-        payload = payload_from_documents("json", self._documents)
-        return self._client.publish_soon(payload, ids=True, batch_id=self._batch_id)
+    def outcomes(self, timeout_s: float) -> list[Outcome] | None:
+        """Return an outcome for each document, or None if it must be called again.
 
-    def _wait(self) -> Matches:
-        for attempt in itertools.count():
-            pending, self._pending = self._pending, None
+        Errors that no document caused are retried or raised.
+        """
+        if self._retry_at_s is not None and time.monotonic() < self._retry_at_s:
+            time.sleep(timeout_s)
+        elif self._parts:
             try:
-                matches = (pending or self._send()).result()
-                break
-            except PoisonBatchError:
-                raise
+                pending = self._sent(self._parts[0])
+                if not pending.done:
+                    self._client.receive(timeout_s)
+                if pending.done:
+                    self._accept(pending.result())
+            except PoisonBatchError as error:
+                self._split(error)
             except (ClusterError, QuotaError) as error:
-                if not attempt:
-                    log.warning("waiting for the cluster: %s", error.condition)
-            self._on_wait()
-            time.sleep(RETRY_S)
-        if attempt:
+                self._retry_later(error)
+            except LimitError as error:
+                self._split(error)
+        return None if self._parts else self._outcomes
+
+    def _sent(self, part: _Part) -> Pending:
+        if part.pending is None:
+            # Not NDJSON: a record is one event, however many lines it has.
+            payload = payload_from_documents("json", part.documents)
+            part.pending = self._client.publish_soon(payload, ids=True, batch_id=part.batch_id)
+        return part.pending
+
+    def _accept(self, matches: Matches) -> None:
+        outcomes: list[Outcome] = list(map(matches.ids_of, range(len(matches))))
+        for document_idx, refusal in matches.refused.items():
+            outcomes[document_idx] = refusal
+        self._outcomes += outcomes
+        self._parts.popleft()
+        if self._retry_at_s is not None:
             log.info("the cluster accepts events again")
-        return matches
+            self._retry_at_s = None
+
+    def _split(self, error: PubSubError) -> None:
+        documents = self._parts.popleft().documents
+        if middle := len(documents) // 2:
+            self._parts.extendleft([_Part(documents[middle:]), _Part(documents[:middle])])
+        else:
+            self._outcomes.append(error.detached())
+
+    def _retry_later(self, error: PubSubError) -> None:
+        if self._retry_at_s is None:
+            log.warning("waiting for the cluster: %s", error.condition)
+        self._parts[0].pending = None
+        self._retry_at_s = time.monotonic() + RETRY_S

@@ -3,70 +3,73 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka import KafkaError, Message, Producer, TopicPartition
 
 from pubsub_cluster.gateway.kafka.records import Outgoing
 from pubsub_cluster.language.errors import PubSubError
 
-POLL_S = 0.05
-
 
 @dataclass(slots=True)
 class _Batch:
-    last_records: list[Message]  # one for each input partition
-    unacknowledged_count: int = 0
+    offsets: list[TopicPartition]
+    unsent: deque[tuple[str, Outgoing]]
+    unacknowledged_count: int
+    failure: PubSubError | None = None
+
+    def on_delivery(self, error: KafkaError | None, message: Message) -> None:
+        if error is None:
+            self.unacknowledged_count -= 1
+        elif self.failure is None:
+            self.failure = _undelivered(error, message)
 
 
 class Outbox:
-    """Batches in flight to Kafka; `on_wait` may raise to end a wait."""
+    """Batches in flight to Kafka. No call waits for longer than it is told to."""
 
-    def __init__(self, producer: Producer, on_wait: Callable[[], None]) -> None:
-        self._producer, self._on_wait = producer, on_wait
+    def __init__(self, producer: Producer) -> None:
+        self._producer = producer
         self._batches: deque[_Batch] = deque()
-        self._failure: PubSubError | None = None
 
-    def write(self, consumed: list[Message], outgoing: Iterable[tuple[str, Outgoing]]) -> None:
-        """Produce, by topic, everything that results from the `consumed` records."""
-        batch = _Batch(list({(one.topic(), one.partition()): one for one in consumed}.values()))
+    def __len__(self) -> int:
+        return len(self._batches)
 
-        def on_delivery(error: KafkaError | None, message: Message) -> None:
-            if error is None:
-                batch.unacknowledged_count -= 1
-            elif self._failure is None:
-                self._failure = _undelivered(error, message)
+    @property
+    def is_full(self) -> bool:
+        """Whether the producer's queue has not yet taken all of the last batch."""
+        return bool(self._batches and self._batches[-1].unsent)
 
-        for topic, (value, key, headers) in outgoing:
-            batch.unacknowledged_count += 1
-            while True:
-                try:
-                    self._producer.produce(
-                        topic, value, key, headers=headers or None, on_delivery=on_delivery
-                    )
-                    break
-                except BufferError:
-                    self._poll(POLL_S)
-        self._batches.append(batch)
+    def write(self, offsets: list[TopicPartition], outgoing: Iterable[tuple[str, Outgoing]]) -> None:
+        """Produce, by topic, the results of the records up to `offsets`. The outbox must not be full."""
+        unsent = deque(outgoing)
+        self._batches.append(_Batch(offsets, unsent, len(unsent)))
+        self._produce()
 
-    def acknowledged(self, pending_max: int) -> Iterator[Message]:
-        """Yield the input records up to which it is safe to commit, until `pending_max` batches remain."""
-        self._poll(0)
-        while self._batches:
-            if not self._batches[0].unacknowledged_count:
-                yield from self._batches.popleft().last_records
-            elif len(self._batches) > pending_max:
-                self._poll(POLL_S)
-            else:
-                break
-
-    def _poll(self, timeout_s: float) -> None:
+    def poll(self, timeout_s: float) -> None:
+        """Take acknowledgements, and produce what there is room for."""
         self._producer.poll(timeout_s)
-        if self._failure is not None:
-            raise self._failure
-        if timeout_s:
-            self._on_wait()
+        if self.is_full:
+            self._produce()
+
+    def acknowledged(self) -> Iterator[list[TopicPartition]]:
+        """Yield the offsets that are safe to commit; raise at a batch that Kafka did not accept."""
+        while self._batches and not self._batches[0].unacknowledged_count:
+            yield self._batches.popleft().offsets
+        if self._batches and (failure := self._batches[0].failure) is not None:
+            raise failure
+
+    def _produce(self) -> None:
+        batch = self._batches[-1]
+        unsent, on_delivery = batch.unsent, batch.on_delivery
+        while unsent:
+            topic, (value, key, headers) = unsent[0]
+            try:
+                self._producer.produce(topic, value, key, headers=headers or None, on_delivery=on_delivery)
+            except BufferError:
+                return
+            unsent.popleft()
 
 
 def _undelivered(error: KafkaError, message: Message) -> PubSubError:

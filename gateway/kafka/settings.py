@@ -13,6 +13,7 @@ DEFAULTS = {
         "auto.offset.reset": "earliest",
         "auto.commit.interval.ms": "1000",
         "fetch.queue.backoff.ms": "10",  # librdkafka's one second starves a fast consumer
+        "max.poll.interval.ms": "300000",
         "queued.max.messages.kbytes": "8192",
     },
     "producer": {
@@ -95,6 +96,19 @@ class Settings:
             return min(int(producer["message.max.bytes"]), int(producer["queue.buffering.max.kbytes"]) << 10)
         except ValueError:
             raise CallerError("message.max.bytes and queue.buffering.max.kbytes must be integers") from None
+
+    def starts_at_end(self) -> bool:
+        """Return whether a partition without a committed offset is read from its end."""
+        consumer = self.client_properties("consumer")
+        policy = consumer.get("topic.auto.offset.reset", consumer["auto.offset.reset"])
+        return policy.lower() in ("latest", "largest", "end")
+
+    def poll_interval_s_max(self) -> float:
+        """Return how long the consumer keeps its partitions without being polled."""
+        try:
+            return int(self.client_properties("consumer")["max.poll.interval.ms"]) / 1000
+        except ValueError:
+            raise CallerError("max.poll.interval.ms must be an integer") from None
 
     def redacted(self, text: str) -> str:
         """Remove secret values from a message of librdkafka."""

@@ -9,9 +9,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from pubsub_cluster import Cluster, PubSubError
+from tests.support import kafka_offset_cases as cases
 from tests.support.clusters import WAIT_S_MAX, wait_until
 from tests.support.kafka_bridges import PARTITIONS, Topics, running
 
@@ -19,6 +20,11 @@ pytestmark = [pytest.mark.integration, pytest.mark.cluster]
 KILLS = int(os.environ.get("BRIDGE_KILLS", "6"))
 OUTPUT_BYTES_MAX = "500000"
 FITTING = {"producer.message.max.bytes": OUTPUT_BYTES_MAX}
+each_group_protocol = pytest.mark.parametrize(
+    "group",
+    [{}, {"partition.assignment.strategy": "cooperative-sticky"}, {"group.protocol": "consumer"}],
+    ids=["eager", "cooperative", "consumer"],
+)
 
 
 @pytest.fixture
@@ -30,8 +36,12 @@ def cluster():
 
 
 @pytest.fixture
-def topics(kafka):
-    admin = AdminClient({"bootstrap.servers": kafka.servers})
+def admin(kafka):
+    return AdminClient({"bootstrap.servers": kafka.servers})
+
+
+@pytest.fixture
+def topics(kafka, admin):
     with contextlib.closing(Topics(kafka.servers)) as topics:
         new = [NewTopic(name, PARTITIONS) for name in (topics.input, topics.rejects)]
         new.append(NewTopic(topics.output, PARTITIONS, config={"max.message.bytes": OUTPUT_BYTES_MAX}))
@@ -83,11 +93,7 @@ def test_a_result_that_the_broker_refuses_is_not_committed(topics, cluster):
     assert {json.loads(one.value())["offset"] for one in topics.read(topics.output)} == {0, 1}
 
 
-@pytest.mark.parametrize(
-    "group",
-    [{}, {"partition.assignment.strategy": "cooperative-sticky"}, {"group.protocol": "consumer"}],
-    ids=["eager", "cooperative", "consumer"],
-)
+@each_group_protocol
 def test_rebalances_lose_nothing(topics, cluster, group):
     with cluster.client() as client, running(first := topics.bridge(client, FITTING | group)) as until:
         with traffic(topics):
@@ -95,6 +101,75 @@ def test_rebalances_lose_nothing(topics, cluster, group):
             with running(second := topics.bridge(client, FITTING | group)):
                 until(lambda: second.totals.record_count > 100)
         check_nothing_lost(topics)
+
+
+def test_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog):
+    cases.check_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog)
+
+
+def test_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog):
+    cases.check_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog)
+
+
+@each_group_protocol
+def test_a_waiting_bridge_lets_its_group_rebalance(topics, cluster, caplog, group):
+    cases.check_a_waiting_bridge_lets_its_group_rebalance(topics, cluster, caplog, group)
+
+
+def test_transaction_markers_leave_no_lag(topics, cluster):
+    cases.check_transaction_markers_leave_no_lag(topics, cluster)
+
+
+@contextlib.contextmanager
+def refusing_commits(admin):
+    """Make every record too large for the topic in which the broker keeps offsets."""
+
+    def alter(operation, value):
+        entry = ConfigEntry("max.message.bytes", value, incremental_operation=operation)
+        resource = ConfigResource("topic", "__consumer_offsets", incremental_configs=[entry])
+        admin.incremental_alter_configs([resource])[resource].result(WAIT_S_MAX)
+
+    alter(AlterConfigOpType.SET, "70")
+    try:
+        yield
+    finally:
+        alter(AlterConfigOpType.DELETE, None)
+
+
+@pytest.mark.parametrize("stopped", [False, True], ids=["running", "stopped"])
+def test_refused_commits_fail_the_bridge(topics, cluster, admin, caplog, monkeypatch, stopped):
+    if not stopped:
+        monkeypatch.setattr("pubsub_cluster.gateway.kafka.offsets.FAILING_S_MAX", 0)
+    topics.send([cases.EVENT])
+    with (
+        cluster.client() as client,
+        contextlib.ExitStack() as refusal,
+        pytest.raises(PubSubError, match="last offsets could not be" if stopped else "keeps failing"),
+        running(topics.bridge(client, {"consumer.auto.commit.interval.ms": "100"})) as until,
+    ):
+        until(lambda: topics.committed() == 1)
+        refusal.enter_context(refusing_commits(admin))
+        until(lambda: topics.send([cases.EVENT]) or "committing offsets failed" in caplog.text)
+        until(lambda: stopped)
+
+
+def test_a_topic_that_is_briefly_unknown_is_waited_for(topics, cluster, admin, caplog):
+    properties = {
+        "consumer.topic.metadata.refresh.interval.ms": "200",
+        "consumer.topic.metadata.propagation.max.ms": "0",
+    }
+    with (
+        cluster.client() as client,
+        caplog.at_level("INFO"),
+        running(bridge := topics.bridge(client, properties)) as until,
+    ):
+        until(lambda: "assigned" in caplog.text)
+        admin.delete_topics([topics.input])[topics.input].result(WAIT_S_MAX)
+        until(lambda: "Unknown topic" in caplog.text)
+        admin.create_topics([NewTopic(topics.input, PARTITIONS)])[topics.input].result(WAIT_S_MAX)
+        topics.send([cases.EVENT])
+        until(lambda: bridge.totals.record_count == 1)
+    assert topics.committed() == 1
 
 
 @pytest.mark.timeout(300 + 60 * KILLS)

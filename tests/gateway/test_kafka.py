@@ -8,22 +8,26 @@ from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import KafkaError, TopicPartition
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.gateway.kafka import clients
+from pubsub_cluster.gateway.kafka import clients, offsets
 from pubsub_cluster.gateway.kafka.matching import MatchRequest
 from pubsub_cluster.gateway.kafka.outbox import Outbox
+from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.language.errors import ForbiddenError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from tests.external.servers import free_ports
+from tests.support import kafka_offset_cases as cases
 from tests.support.clusters import WAIT_S_MAX, stopped, wait_until
 from tests.support.kafka_bridges import Topics, running
+from tests.support.kafka_mock import FETCH, OFFSET_COMMIT, MockBroker
 
 pytestmark = pytest.mark.cluster
 MANY = [f"subscription-{number:030}" for number in range(200)]
 SECRET = "hunter2"
+SETTINGS = Settings(("in",), "out", "rejects", {"bootstrap.servers": "127.0.0.1:1"})
 
 
 @pytest.fixture(scope="module")
@@ -42,10 +46,14 @@ def cluster(endpoint):
 
 
 @pytest.fixture
-def topics():
-    host = Producer({"test.mock.num.brokers": 1, "log_level": 0})
-    (broker,) = host.list_topics(timeout=WAIT_S_MAX).brokers.values()
-    with contextlib.closing(host), contextlib.closing(Topics(f"{broker.host}:{broker.port}")) as topics:
+def broker():
+    with contextlib.closing(MockBroker()) as broker:
+        yield broker
+
+
+@pytest.fixture
+def topics(broker):
+    with contextlib.closing(Topics(broker.servers)) as topics:
         yield topics
 
 
@@ -118,37 +126,135 @@ def test_a_stop_during_an_outage_commits_nothing(topics, cluster, caplog, monkey
     assert topics.committed() == topics.count(topics.rejects) == 0
 
 
-def test_a_quota_delays_records_instead_of_refusing_them(cluster):
-    with cluster.client() as owner, cluster.client(tenant="slow") as client:
-        owner.quota("slow", event_rate=1)
-        client.publish([{}] * 1000)
-        lift = Mock(side_effect=lambda: owner.quota("slow", event_rate=10**6))
-        assert MatchRequest(client, [b"{}"], lift).outcomes() == [[]]
-        assert lift.called
+def test_a_quota_delays_records_instead_of_refusing_them(cluster, caplog):
+    with cases.throttled(cluster) as (client, lift):
+        request = MatchRequest(client, [b"{}"])
+        wait_until(lambda: request.outcomes(0.05) or "waiting for the cluster" in caplog.text, "the refusal")
+        assert request.outcomes(0) is None
+        lift()
+        wait_until(lambda: request.outcomes(0.05), "the answer")
+        assert request.outcomes(0) == [[]]
 
 
 def test_offsets_wait_for_every_earlier_acknowledgement():
-    producer, records = Mock(), [Mock(), Mock(), Mock()]
-    outbox = Outbox(producer, Mock())
-    for record in records:
-        outbox.write([record], [("out", (b"", None, []))])
+    producer, batches = Mock(), [[TopicPartition("in", 0, offset)] for offset in (1, 2, 3)]
+    outbox = Outbox(producer)
+    for batch in batches:
+        outbox.write(batch, [("out", (b"", None, []))])
     first, second, third = (call.kwargs["on_delivery"] for call in producer.produce.call_args_list)
     second(None, Mock())
-    assert list(outbox.acknowledged(3)) == []
+    assert list(outbox.acknowledged()) == []
     first(None, Mock())
-    assert list(outbox.acknowledged(3)) == records[:2]
+    assert [batch[0].offset for batch in outbox.acknowledged()] == [1, 2]
     third(KafkaError(KafkaError._MSG_TIMED_OUT), Mock())
     with pytest.raises(PubSubError, match="did not accept"):
-        next(outbox.acknowledged(3))
+        next(outbox.acknowledged())
 
 
 def test_closing_gives_up_on_an_unresponsive_broker(caplog, monkeypatch):
     monkeypatch.setattr(clients, "CLOSE_S_MAX", 0)
     answered = threading.Event()
-    with clients.closing_clients(Mock(close=lambda: answered.wait(WAIT_S_MAX)), Mock()):
+    consumer = Mock(commit=lambda **_: answered.wait(WAIT_S_MAX) and [])
+    with (
+        pytest.raises(PubSubError, match="last offsets could not be committed"),
+        clients.closing_clients(consumer, Mock(), SETTINGS),
+    ):
         pass
     answered.set()
     assert "does not respond" in caplog.text
+
+
+def test_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog):
+    cases.check_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog)
+
+
+def test_latest_reads_nothing_without_a_committed_start(broker, topics, cluster):
+    topics.send([cases.EVENT])
+    broker.fail_next(OFFSET_COMMIT, [KafkaError.GROUP_AUTHORIZATION_FAILED])
+    with (
+        cluster.client() as client,
+        pytest.raises(PubSubError, match="starting offsets could not be committed"),
+        running(topics.bridge(client, {"consumer.auto.offset.reset": "end"})) as until,
+    ):
+        until(lambda: False)
+
+
+def test_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog):
+    cases.check_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog)
+
+
+def test_a_waiting_bridge_lets_its_group_rebalance(topics, cluster, caplog, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.gateway.kafka.bridge.UNPOLLED_S_MAX", 0.2)
+    cases.check_a_waiting_bridge_lets_its_group_rebalance(topics, cluster, caplog, cases.SHORT_SESSION)
+
+
+def test_transaction_markers_leave_no_lag(topics, cluster):
+    cases.check_transaction_markers_leave_no_lag(topics, cluster)
+
+
+@pytest.mark.parametrize(
+    ("interval_ms", "message"), [("50", "keeps failing"), ("600000", "last offsets could not be committed")]
+)
+def test_refused_commits_fail_the_bridge(broker, topics, cluster, caplog, monkeypatch, interval_ms, message):
+    monkeypatch.setattr(offsets, "FAILING_S_MAX", 0)
+    in_background = interval_ms == "50"
+    topics.send([cases.EVENT])
+    broker.fail_next(OFFSET_COMMIT, [KafkaError.GROUP_AUTHORIZATION_FAILED] * 1000)
+    with (
+        cluster.client() as client,
+        pytest.raises(PubSubError, match=f"{message}.*authorization failed"),
+        running(bridge := topics.bridge(client, {"auto.commit.interval.ms": interval_ms})) as until,
+    ):
+        until(lambda: bridge.totals.record_count and not in_background)
+    assert not in_background or "committing offsets failed (1 in a row)" in caplog.text
+
+
+def test_only_failures_in_a_row_count_against_commits(monkeypatch):
+    monitor, refused = offsets.CommitMonitor(SETTINGS), KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED)
+    partly = [Mock(error=None), Mock(error=refused)]
+    for _ in range(2 * offsets.FAILED_COMMITS_MAX):
+        monitor.on_commit(refused, [])
+    monitor.check()  # many failures, but not for long
+    monkeypatch.setattr(offsets, "FAILING_S_MAX", 0)
+    monitor.on_commit(None, partly[:1])
+    for _ in range(offsets.FAILED_COMMITS_MAX):
+        monitor.check()
+        monitor.on_commit(None, partly)
+    with pytest.raises(PubSubError, match="keeps failing"):
+        monitor.check()
+
+
+def test_retriable_errors_are_logged_and_outlasted(broker, topics, cluster, caplog):
+    properties = {
+        "consumer.fetch.error.backoff.ms": "10",
+        "consumer.topic.metadata.refresh.interval.ms": "200",
+        "consumer.topic.metadata.propagation.max.ms": "0",
+    }
+    topics.send([cases.EVENT])
+    broker.fail_next(FETCH, [KafkaError.REQUEST_TIMED_OUT, KafkaError.NETWORK_EXCEPTION])
+    with (
+        cluster.client() as client,
+        running(topics.bridge(client, cases.SHORT_SESSION | properties)) as until,
+    ):
+        until(lambda: topics.committed() == 1)
+        assert "Request timed out" in caplog.text and "disconnected before response" in caplog.text
+        broker.set_topic_error(topics.input, KafkaError.UNKNOWN_TOPIC_OR_PART)
+        until(lambda: "Unknown topic" in caplog.text)
+        broker.set_topic_error(topics.input, 0)
+        topics.send([cases.EVENT])
+        until(lambda: topics.committed() == 2)
+    assert cases.result_positions(topics) == [(0, 0), (0, 1)]
+
+
+def test_an_error_that_is_not_retriable_ends_the_bridge(broker, topics, cluster):
+    topics.send([cases.EVENT])
+    broker.fail_next(FETCH, [KafkaError.TOPIC_AUTHORIZATION_FAILED])
+    with (
+        cluster.client() as client,
+        pytest.raises(PubSubError, match="Kafka reported an error"),
+        running(topics.bridge(client)) as until,
+    ):
+        until(lambda: False)
 
 
 def test_the_command_with_an_account_over_tcp_until_sigterm(topics, cluster, endpoint, tmp_path):

@@ -48,8 +48,12 @@ class Topics:
             self.producer.produce(self.input, value, partition=partition, **fields)
         assert self.producer.flush(WAIT_S_MAX) == 0
 
+    def offsets(self):
+        """The committed offset of each input partition; negative where there is none."""
+        return [one.offset for one in self._reader.committed(_partitions(self.input), WAIT_S_MAX)]
+
     def committed(self):
-        return sum(max(0, one.offset) for one in self._reader.committed(_partitions(self.input), WAIT_S_MAX))
+        return sum(max(0, offset) for offset in self.offsets())
 
     def count(self, topic):
         return sum(self._reader.get_watermark_offsets(one, WAIT_S_MAX)[1] for one in _partitions(topic))
