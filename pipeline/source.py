@@ -7,7 +7,8 @@ For example::
     notifications = spark.readStream.format("pubsub_cluster").option("owner", "ann").load()
 
 Both directions take ``dataDir`` (the default data directory if omitted) or ``endpoint``, and ``timeout`` in
-seconds (`TIMEOUT_S`). Executors on other hosts need an endpoint they can reach.
+seconds (`TIMEOUT_S`). Executors on other hosts need an endpoint they can reach. ``credentials`` names a
+file with the output of ``account add --json``; writing reads it on each executor, and reading on the driver.
 
 Writing publishes each row as an event, from its columns or from the column named by ``json``, and notifies
 matching owners. ``eventIdColumn`` identifies refused events in errors; it is also sent as an attribute unless

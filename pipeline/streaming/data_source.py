@@ -71,6 +71,8 @@ class ClusterSource(DataSource):
             "data_dir": self.options.get("dataDir"),
             "endpoint": self.options.get("endpoint"),
             "timeout_s": timeout_s,
+            # Only the file's name passes through Spark, whose plans and logs show options.
+            "credentials": self.options.get("credentials"),
         }
 
     def _write_options(self, schema: StructType) -> WriteOptions:

@@ -11,7 +11,8 @@ Owners can deduplicate by an id in the events. For a stream, the job is the quer
 survive a restart from the checkpoint.
 
 Events that violate the schema are refused individually. A batch job publishes the rest and then fails, unless
-``refused=ignore``. A stream only logs them, since it could not get past a failed micro-batch.
+``refused=ignore``. A stream only logs them, since it could not get past a failed micro-batch. A quota is
+no reason to refuse an event: the task waits for it, and fails if one batch alone waits beyond the timeout.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from pyspark.sql.datasource import (
 )
 
 from pubsub_cluster.client import Client
-from pubsub_cluster.language.errors import EventError, LimitError, PubSubError
+from pubsub_cluster.language.errors import EventError, LimitError, PubSubError, QuotaError
 from pubsub_cluster.pipeline.matching.events import json_payload
 
 log = logging.getLogger("pubsub_cluster.pipeline")
@@ -154,59 +155,83 @@ def publish_rows(
     Raises
     ------
     PubSubError
-        A batch as a whole cannot be published for another reason than its size.
+        A batch as a whole cannot be published for another reason than its size, such as a lasting quota.
     """
     done = PublishSummary()
-    waiting: deque[tuple[int, pa.RecordBatch, Any]] = deque()
+    fresh = _pieces(batches)
+    again: deque[_Piece] = deque()
+    waiting: deque[tuple[_Piece, Any, bool]] = deque()
+    is_throttled = False
+
+    def handle(piece: _Piece, error: LimitError, was_alone: bool) -> None:
+        nonlocal is_throttled
+        first, rows = piece
+        if isinstance(error, QuotaError):
+            if was_alone:
+                raise _lasting(error) from None
+            # Its time may have run out behind this task's other batches, so go on with one at a time.
+            is_throttled = True
+            again.append(piece)
+        elif half := rows.num_rows // 2:
+            again.extend([_Piece(first, rows.slice(0, half)), _Piece(first + half, rows.slice(half))])
+        else:
+            done.events += 1
+            done.refuse(_name_of(rows, 0, first, options.event_id), error)
+
+    def send(piece: _Piece) -> None:
+        content = hashlib.blake2b(piece.rows.serialize(), digest_size=12).hexdigest()
+        batch_id = f"{prefix}-{piece.first}-{content}"
+        try:
+            pending = client.publish_soon(_batch_of(piece.rows, options), answer="none", batch_id=batch_id)
+        except LimitError as error:
+            handle(piece, error, is_throttled)
+        else:
+            waiting.append((piece, pending, is_throttled))
 
     def finish() -> None:
-        first, piece, pending = waiting.popleft()
+        piece, pending, was_alone = waiting.popleft()
         try:
             matches = pending.result()
         except LimitError as error:
-            split(first, piece, error)
+            handle(piece, error, was_alone)
             return
-        done.events += piece.num_rows
+        done.events += piece.rows.num_rows
         done.matches += matches.match_count
         for at, why in sorted(matches.refused.items()):
-            done.refuse(_name_of(piece, at, first, options.event_id), why)
+            done.refuse(_name_of(piece.rows, at, piece.first, options.event_id), why)
 
-    def send(first: int, piece: pa.RecordBatch) -> None:
-        content = hashlib.blake2b(piece.serialize(), digest_size=12).hexdigest()
-        try:
-            batch_id = f"{prefix}-{first}-{content}"
-            pending = client.publish_soon(_batch_of(piece, options), answer="none", batch_id=batch_id)
-        except LimitError as error:
-            split(first, piece, error)
+    while True:
+        has_room = len(waiting) < (1 if is_throttled else IN_FLIGHT)
+        if has_room and (piece := again.popleft() if again else next(fresh, None)):
+            send(piece)
+        elif waiting:
+            finish()
         else:
-            waiting.append((first, piece, pending))
+            return done
 
-    def split(first: int, piece: pa.RecordBatch, error: LimitError) -> None:
-        half = piece.num_rows // 2
-        if half:
-            send(first, piece.slice(0, half))
-            send(first + half, piece.slice(half))
-        else:
-            done.events += 1
-            done.refuse(_name_of(piece, 0, first, options.event_id), error)
 
-    row = 0
+class _Piece(NamedTuple):
+    first: int  # the number of its first row in the task
+    rows: pa.RecordBatch
+
+
+def _pieces(batches: Iterable[pa.RecordBatch]) -> Iterator[_Piece]:
+    first = 0
     for batch in batches:
         for start in range(0, batch.num_rows, ROWS_PER_BATCH):
-            piece = batch.slice(start, ROWS_PER_BATCH)
-            send(row, piece)
-            row += piece.num_rows
-            while len(waiting) >= IN_FLIGHT:
-                finish()
-    while waiting:
-        finish()
-    return done
+            yield _Piece(first + start, batch.slice(start, ROWS_PER_BATCH))
+        first += batch.num_rows
+
+
+def _lasting(error: QuotaError) -> QuotaError:
+    remedy = "Raise the quota, or the option `timeout` to wait longer for it, and run the job again."
+    return QuotaError(error.condition, seen=error.seen, limit=error.limit, remedy=remedy, **error.fields)
 
 
 def _published(options: WriteOptions, job: str, batches: Iterable[pa.RecordBatch]) -> PublishSummary:
     context = TaskContext.get()
     partition = context.partitionId() if context is not None else 0
-    with Client(**options.client, publisher=f"spark-{job}") as client:
+    with Client(**{**options.client, "wait_for_quota": True}, publisher=f"spark-{job}") as client:
         return publish_rows(client, batches, options, str(partition))
 
 

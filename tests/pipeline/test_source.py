@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 import pytest
 
+from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.language.errors import CallerError, ClusterError, EventError, LimitError
+from pubsub_cluster.language.errors import CallerError, ClusterError, EventError, LimitError, QuotaError
 from pubsub_cluster.language.schema import Schema
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
@@ -24,6 +25,7 @@ from pubsub_cluster.pipeline.source import FORMAT, ClusterSource, register
 from pubsub_cluster.pipeline.streaming import source_reader
 from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
 from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter, WriteOptions, publish_rows
+from tests.external.servers import free_ports
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -99,6 +101,43 @@ def test_a_repeat_has_the_same_ids_and_other_rows_have_others() -> None:
     assert not set(first.taken) & set(moved.taken)
     writer = ClusterWriter(WriteOptions({}))
     assert pickle.loads(pickle.dumps(writer)).job == writer.job != ClusterWriter(WriteOptions({})).job
+
+
+class ThrottledClient(FakeClient):
+    """Its quota admits one batch at a time, or none once `accepted_max` are in."""
+
+    def __init__(self, accepted_max: int) -> None:
+        super().__init__(late=True)
+        self.accepted_max, self.unanswered, self.sizes = accepted_max, 0, set()
+
+    def publish_soon(self, batch: pa.RecordBatch, *, answer: str, batch_id: str) -> FakeClient.Answer:
+        self.unanswered += 1
+        self.sizes.add(batch.num_rows)
+        return super().publish_soon(batch, answer=answer, batch_id=batch_id)
+
+    def _check(self, batch: pa.RecordBatch) -> None:
+        self.unanswered -= 1
+        if self.unanswered or len(self.taken) == self.accepted_max:
+            raise QuotaError("over the quota", limit=5, limit_name="event_rate", retry_after_s=1.0)
+
+
+def test_a_quota_neither_splits_nor_refuses() -> None:
+    client = ThrottledClient(accepted_max=100)
+    done = publish_rows(client, batches([*range(20, 60)], 4), WriteOptions({}), "0")
+    assert (done.events, done.refused, client.sizes) == (40, 0, {4})
+    assert sorted(price for piece in client.taken.values() for price in piece) == [*range(20, 60)]
+    with pytest.raises(QuotaError, match="option `timeout`"):
+        publish_rows(ThrottledClient(accepted_max=3), batches([*range(20, 60)], 4), WriteOptions({}), "0")
+
+
+@pytest.mark.cluster
+def test_a_task_waits_for_the_rate_quota() -> None:
+    with Cluster(pin=False) as cluster, cluster.client() as client:
+        client.quota("default", event_rate=2_000)
+        writer = ClusterWriter(WriteOptions({"data_dir": cluster.data_dir, "timeout_s": WAIT_S}))
+        done = writer.write(batches([*range(5_000)], 5_000))
+        assert (done.events, done.refused) == (5_000, 0)
+        assert client.status()["counters"]["events_matched"] == 5_000
 
 
 def test_what_is_asked_wrongly_is_refused() -> None:
@@ -178,6 +217,30 @@ def test_events_go_in_and_an_owners_notifications_come_out(spark: SparkSession, 
         bad.write.format(FORMAT).options(**options, refused="ignore").mode("append").save()
         counters = client.status()["counters"]
         assert (counters["events_matched"], counters["events_refused"]) == (22, 2)
+
+
+def test_an_account_writes_and_reads_over_tcp(spark: SparkSession, tmp_path: Path) -> None:
+    register(spark)
+    endpoint, file = f"tcp://127.0.0.1:{free_ports(1)[0]}", tmp_path / "account.json"
+    with Cluster(listen=endpoint) as cluster, cluster.client() as owner:
+        account = owner.account_add("spark", roles=["publisher", "subscriber"], tenant="acme")
+        file.write_text(json.dumps(account))
+        with Client(endpoint=endpoint, credentials=file, timeout_s=WAIT_S) as client:
+            client.subscribe("id = 1", id="one", owner="ann")
+        options = {"endpoint": endpoint, "credentials": str(file)}
+        told = spark.readStream.format(FORMAT).options(**options, owner="ann").load()
+        table = told.writeStream.format("memory").queryName("of_account")
+        query = table.option("checkpointLocation", str(tmp_path / "checkpoint")).start()
+        try:
+            wait_until(lambda: owner.status()["listeners"] == 1 or query.exception())
+            assert query.exception() is None
+            spark.range(3, numPartitions=1).write.format(FORMAT).options(**options).mode("append").save()
+            wait_until(lambda: spark.table("of_account").count() or query.exception())
+        finally:
+            query.stop()
+    assert [row["ids"] for row in spark.table("of_account").collect()] == [["one"]]
+    shipped = pickle.dumps(ClusterSource(options).writer(told.schema, overwrite=False))
+    assert not any(account[name].encode() in shipped for name in ("secret_key", "token"))
 
 
 def test_a_micro_batch_that_is_replayed_is_not_matched_again(spark: SparkSession, tmp_path: Path) -> None:
