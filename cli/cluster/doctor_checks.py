@@ -9,8 +9,6 @@ from __future__ import annotations
 import importlib.metadata
 import importlib.util
 import os
-import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -35,7 +33,6 @@ MISSING = "missing"
 SHM_FOLDER = Path("/dev/shm")
 SHM_FREE_BYTES_GOOD = 1 << 30
 FILES_GOOD = 1024
-JAVA_VERSION_MIN = 17
 SQLITE_WAL_RESET_FIX = (3, 51, 3)
 PYTHON_MIN = (3, 11)
 PACKAGES = ("numpy", "numba", "pyzmq", "psutil", "orjson", "click", "msgspec", "google-re2")
@@ -326,31 +323,16 @@ def check_demo() -> Finding:
 
 
 def check_java() -> Finding:
-    """Java, for the Spark pipeline only."""
-    remedy = f"Only the Spark pipeline needs it: install a Java {JAVA_VERSION_MIN} runtime and set JAVA_HOME."
-    home = os.environ.get("JAVA_HOME")
-    java = str(Path(home) / "bin" / "java") if home else shutil.which("java")
-    if java is None or shutil.which(java) is None:
-        return Finding("java", MISSING, "no java command", remedy, required=False)
+    """Check for a Java that the installed Spark supports; only the pipeline needs it."""
+    from pubsub_cluster.pipeline.spark.java import NO_JAVA, find_java
+
     try:
-        done = subprocess.run(
-            [java, "-version"], capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        return Finding("java", MISSING, f"{java}: {error}", remedy, required=False)
-    version = java_version(done.stderr + done.stdout)
-    if version is None or version < JAVA_VERSION_MIN:
-        return Finding("java", WARNING, f"{java}: version {version or 'unknown'}", remedy, required=False)
-    return Finding("java", OK, f"{java}: version {version}", required=False)
-
-
-def java_version(output: str) -> int | None:
-    """Return the major version from what ``java -version`` prints (``1.8`` is 8)."""
-    found = re.search(r'version "(\d+)(?:\.(\d+))?', output)
-    if found is None:
-        return None
-    major = int(found.group(1))
-    return int(found.group(2)) if major == 1 and found.group(2) else major
+        java = find_java()
+    except PubSubError as error:
+        state = MISSING if error.seen == NO_JAVA else WARNING
+        remedy = f"Only the Spark pipeline needs it. {error.remedy}"
+        return Finding("java", state, f"{error.seen}; needs {error.limit}", remedy, required=False)
+    return Finding("java", OK, f"{java.path}: version {java.version}", required=False)
 
 
 def _version(package: str) -> str | None:

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
 from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.pipeline.spark.java import find_java
 
 TIMEOUT_S = 600.0
 NEEDED = ("pyspark", "pyarrow")
@@ -49,13 +50,10 @@ def check_spark() -> None:
     for package in NEEDED:
         if importlib.util.find_spec(package) is None:
             raise NotPrepared(f"{package} is not installed (the extra `spark`)")
-    from pubsub_cluster.pipeline.spark.java import find_java_home
-
     try:
-        with tempfile.TemporaryDirectory(prefix="pubsub-cluster-java-") as folder:
-            find_java_home(Path(folder))
+        find_java()
     except PubSubError as error:
-        raise NotPrepared(error.condition) from None
+        raise NotPrepared(str(error)) from None
 
 
 def prepare(alert_count: int, seed: int) -> Prepared:
