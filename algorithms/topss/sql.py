@@ -46,8 +46,8 @@ class Sql(ABC):
 
     @property
     def bytes(self) -> int:
-        """Bytes of the database."""
-        return self.database.bytes
+        """Bytes of the database and of the ids beside it. A conjunction without predicates has no rows."""
+        return self.database.bytes + self.ids.owner.itemsize * (self.ids.bound + len(self._empty))
 
     def build(self, catalogue: Conjunctions) -> None:
         """See `Core`."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import importlib.util
 import itertools
 import math
 import sys
@@ -38,8 +37,7 @@ from tests.support.matching_cases import raw_batch
 from tests.support.strategies import cases
 from tests.support.vectors import load_vectors, run_vector
 
-HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
-NAMES = [name for name in sorted(MATCHERS) if HAS_DUCKDB or "duckdb" not in name]
+NAMES = sorted(MATCHERS)
 SPATIAL = ["hilbert-r-tree", "s-tree"]
 DATABASES = [name for name in NAMES if name.startswith("sql-")]
 OTHERS = [name for name in NAMES if name not in ("naive", *DATABASES)]

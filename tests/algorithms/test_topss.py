@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import itertools
 import random
 from collections.abc import Callable
@@ -50,11 +49,7 @@ ASSOCIATIONS: list[Callable[[], Association]] = [
     lambda: GrowableLists(step=2),
 ]
 COUNTING = list(itertools.product(PREDICATES, ASSOCIATIONS))
-HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
-DATABASES = [
-    Sqlite,
-    pytest.param(DuckDb, marks=pytest.mark.skipif(not HAS_DUCKDB, reason="needs the extra `sql`")),
-]
+DATABASES = [Sqlite, DuckDb]
 # Where each kernel is called, and its reference.
 TWINS = {
     predicate_table: {
@@ -95,6 +90,14 @@ def test_queries(
 ) -> None:
     """TOPSS-32: exactly the matching ones, whatever the operators and numbers."""
     check_core(lambda: query(make_database), catalogue, values, data)
+
+
+@pytest.mark.parametrize("query", [Sequential, Grouping])
+def test_the_size_includes_conjunctions_without_predicates(query: Callable[[Any], Sql]) -> None:
+    core = query(Sqlite)
+    before = core.bytes
+    core.insert(conjunctions_of([(0, ())]))
+    assert core.bytes > before
 
 
 def state_of(core: Counting) -> list[Any]:

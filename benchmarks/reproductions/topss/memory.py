@@ -63,7 +63,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
         for name, make in COLUMN_STORE.items():
             core_in_sql = make()
             core_in_sql.build(catalogue)
-            found[name] = core_in_sql.bytes
+            found[name] = core_in_sql.database.bytes
             del core_in_sql
     return [
         {
