@@ -62,12 +62,17 @@ def figures_of(workload: str, size: int, samples: Samples) -> Iterator[Figure]:
 def headline(lines: list[Line]) -> str:
     """Return the medians at each workload's usual size, with the better of Engine and event-ruler in bold."""
     paired = ("batch", "single", "change", "load", "memory")
-    heads = ["workload (Engine / event-ruler)", *(COLUMNS[quantity] for quantity in paired)]
+    alone = {
+        f"cluster, {COLUMNS['batch']}": (CLUSTER, "batch"),
+        f"cluster, {COLUMNS['single']}": (CLUSTER, "single"),
+        "quamina, µs/event": (QUAMINA, "batch"),
+    }
+    heads = ["workload (Engine / event-ruler)", *(COLUMNS[quantity] for quantity in paired), *alone]
     rows = [
         [
             f"{workload}, {size:,} rules",
             *(_pair(run, quantity) for quantity in paired),
-            *(_median(run, system, "batch") for system in (CLUSTER, QUAMINA)),
+            *(_median(run, system, quantity) for system, quantity in alone.values()),
         ]
         for workload, size, run in _runs(lines)
         if size == WORKLOADS[workload].rules
@@ -78,7 +83,7 @@ def headline(lines: list[Line]) -> str:
         for system in (RULER, QUAMINA)
         if size == WORKLOADS[workload].rules and (note := _note(run, system, size))
     ]
-    table = markdown_table([*heads, "cluster, batched, µs/event", "quamina, µs/event"], rows)
+    table = markdown_table(heads, rows)
     return f"{table}\n\n{' '.join(['Medians of CPU time; the better of each pair is bold.', *notes])}"
 
 

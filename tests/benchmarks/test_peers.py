@@ -103,6 +103,8 @@ def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch
     samples: Samples = {
         (ENGINE, "batch"): [1, 9, 2],
         (RULER, "batch"): [10, 18, 40],
+        (CLUSTER, "batch"): [7],
+        (CLUSTER, "single"): [1_100],
         (ENGINE, "load"): [5_000],
         (RULER, "load"): [8_000],
         (QUAMINA, "rules loaded"): [1_234],
@@ -113,5 +115,7 @@ def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch
     lines = record.read(report.CSV)
     for text in ("| **2** / 18 |", "| 5,000 / **8,000** |", "quamina loaded only 1,234 rules in 30 s"):
         assert text in report.headline(lines)
+    assert "| cluster, one event per call, µs |" in report.headline(lines)
+    assert "| 7 | 1,100 |" in report.headline(lines)
     for text in ("| 2 (1 to 9) |", "| 10 (2 to 20) |", "loaded only 1,234 rules"):
         assert text in report.details(lines)
