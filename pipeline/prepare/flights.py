@@ -1,11 +1,15 @@
 """Worked example: joins five raw tables of New York flights into one table of events.
 
-Flights are joined with airlines, airports (twice), planes and hourly weather, then validated like any raw
-table. The events equal those of the demo (`benchmarks.flights.dataset`); `event_id` increases in file order.
+Flights are joined with airlines, airports (twice), planes and hourly weather. Each table is validated before
+the join, so an airport's values are parsed once rather than for each of its flights. A flight is rejected if
+it, or a row that it is joined with, has an invalid value.
+
+The events equal those of the demo (`benchmarks.flights.dataset`); `event_id` increases in file order.
 """
 
 from __future__ import annotations
 
+import csv
 import shutil
 import tempfile
 import zipfile
@@ -14,6 +18,7 @@ from pathlib import Path
 
 from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
+from pyspark.sql import types as T
 
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.listing import literal
@@ -26,7 +31,10 @@ from pubsub_cluster.pipeline.prepare.flight_tables import JOINS, data_folder, fl
 from pubsub_cluster.pipeline.prepare.tables import (
     CORRUPT,
     EVENT_ID,
+    PROBLEM,
+    PROBLEMS,
     REJECTED,
+    Transform,
     good_events,
     rejected_values,
     rejects_of_files,
@@ -35,9 +43,12 @@ from pubsub_cluster.pipeline.prepare.tables import (
 from pubsub_cluster.pipeline.spark.features import require_version
 
 MISSING = "NA"
+_KEY = "_key_"
 
 
-def joined_flights(flights: DataFrame, tables: dict[str, DataFrame]) -> DataFrame:
+def joined_flights(
+    flights: DataFrame, tables: dict[str, DataFrame], check: Transform | None = None
+) -> DataFrame:
     """Join flights with the other tables and name the columns as attributes.
 
     Parameters
@@ -47,24 +58,36 @@ def joined_flights(flights: DataFrame, tables: dict[str, DataFrame]) -> DataFram
     tables : dict of str to DataFrame
         ``airlines``, ``airports``, ``planes`` and ``weather``, likewise. Of several rows with one key the
         first counts.
+    check : callable, optional
+        A `validate` transform for the other tables that keeps their keys. The flights must have been
+        validated too; their `REJECTED` and `PROBLEMS` then include those of the joined rows.
     """
     found = flights
     for prefix, name, keys, columns in JOINS:
-        found = _joined(found, tables[name], prefix, keys, list(columns))
+        table = _first_rows(tables[name], prefix, keys, list(columns))
+        on = " AND ".join(f"{ours} = {_KEY}{ours}" for ours in keys)
+        helpers = [_KEY + ours for ours in keys]
+        if check is None:
+            found = found.join(F.broadcast(table), F.expr(on), "left").drop(*helpers)
+            continue
+        table = check(table).withColumnsRenamed({REJECTED: "_rejected", PROBLEMS: "_problems"})
+        verdict = {
+            REJECTED: F.expr(f"{REJECTED} OR coalesce(_rejected, false)"),
+            PROBLEMS: F.expr(f"concat({PROBLEMS}, coalesce(_problems, cast(array() AS {PROBLEM})))"),
+        }
+        found = found.join(F.broadcast(table), F.expr(on), "left").withColumns(verdict)
+        found = found.drop(*helpers, "_rejected", "_problems")
     return found
 
 
-def _joined(
-    flights: DataFrame, table: DataFrame, prefix: str, keys: dict[str, str], columns: list[str]
-) -> DataFrame:
-    key = [F.col(theirs).alias(f"_key_{ours}") for ours, theirs in keys.items()]
-    row = F.struct(*columns)
-    first = table.groupBy(*key).agg(F.min_by(row, F.struct(BLOCK, INDEX)).alias("_row_of"))
-    on = [flights[ours] == F.col(f"_key_{ours}") for ours in keys]
-    more = [F.col(f"_row_of.{name}").alias(prefix + name) for name in columns]
-    # Select only the requested columns: the weather's `year` and `hour` would clash with the flight's.
-    kept = [flights[name] for name in flights.columns]
-    return flights.join(F.broadcast(first), on, "left").select(*kept, *more)
+def _first_rows(table: DataFrame, prefix: str, keys: dict[str, str], columns: list[str]) -> DataFrame:
+    """Return the first row of each key, with only these columns: the weather's `hour` is not the flight's."""
+    key = [F.col(theirs).alias(_KEY + ours) for ours, theirs in keys.items()]
+    first = F.min_by(F.struct(*columns), F.struct(BLOCK, INDEX)).alias("_row")
+    rows = table.coalesce(1).groupBy(*key).agg(first)  # one partition needs no shuffle
+    return rows.selectExpr(
+        *(_KEY + ours for ours in keys), *(f"_row.{one} AS {prefix}{one}" for one in columns)
+    )
 
 
 def prepare_flights(
@@ -105,8 +128,10 @@ def prepare_flights(
         source = _read_csv(spark, _unpacked(folder, Path(scratch)))
         names = sorted({name for _, name, _, _ in JOINS})
         tables = {name: _read_csv(spark, folder / f"{name}.csv") for name in names}
-        named = joined_flights(source, tables).withColumn(EVENT_ID, F.col(INDEX))
-        validated = named.transform(validate(schema, parse_text=True))
+        keys = sorted({ours for _, _, on, _ in JOINS for ours in on})
+        check = validate(schema, parse_text=True, keep=[*keys, *(_KEY + ours for ours in keys)])
+        joined = joined_flights(check(source.withColumn(EVENT_ID, F.col(INDEX))), tables, check)
+        validated = joined.select(FILE, BLOCK, INDEX, EVENT_ID, *schema.names, REJECTED, PROBLEMS)
         seen = Observation()
         rejected = F.count_if(REJECTED).alias("rejected")
         counted = validated.observe(seen, F.count(F.lit(1)).alias("rows"), rejected)
@@ -118,7 +143,9 @@ def prepare_flights(
         if counts["rejected"]:
             reject_rows = reject_rows.unionByName(numbered(rejected_values(validated), source))
         write_parquet(reject_rows, rejects, "overwrite")
-    reasons = spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count")).collect()
+    reasons = []
+    if counts["rejected"]:
+        reasons = spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count")).collect()
     return PreparedEvents(
         events, rejects, 1 + len(names), counts["rows"], counts["rows"] - counts["rejected"],
         counts["rejected"], {row["reason"]: row["count"] for row in reasons}, (), [], [],
@@ -128,7 +155,9 @@ def prepare_flights(
 def _read_csv(spark: SparkSession, path: Path) -> DataFrame:
     """Read one of the tables as text columns. Their dialect is known, so Spark's parser will do."""
     reader = spark.read.options(header=True, escape='"', nullValue=MISSING, columnPruning=False)
-    columns = reader.csv(literal(str(path))).schema.add(CORRUPT, "string")
+    with path.open(encoding="utf-8-sig", errors="replace", newline="") as file:  # Spark would need a job
+        names = [name or f"_c{at}" for at, name in enumerate(next(csv.reader(file), []))]
+    columns = T.StructType([T.StructField(name, T.StringType()) for name in (*names, CORRUPT)])
     table = reader.csv(literal(str(path)), columns, columnNameOfCorruptRecord=CORRUPT)
     return with_positions(table, "csv").withColumn(FILE, plain_file())
 

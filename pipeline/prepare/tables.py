@@ -88,7 +88,9 @@ def map_columns(mapping: Mapping[str, str]) -> Transform:
     return mapped
 
 
-def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool = False) -> Transform:
+def validate(
+    schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool = False, keep: Sequence[str] = ()
+) -> Transform:
     """Return a transform that validates values.
 
     Its output has a typed column for each declared attribute in the table (null if missing or invalid),
@@ -101,6 +103,8 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
     limits : Limits
     parse_text : bool
         Parse numbers and booleans from strings, for untyped files.
+    keep : sequence of str
+        Undeclared columns to pass on as they are, such as the keys of a later join.
 
     Raises
     ------
@@ -129,7 +133,7 @@ def validate(schema: Schema, limits: Limits = DEFAULT_LIMITS, parse_text: bool =
             )
         # Name each value once, in its own projection. Inlined into every condition, forty attributes exceed
         # the size limit of Spark's generated code, which then is not compiled.
-        kept = [name for name in (*PLACE, EVENT_ID) if name in found and name not in schema.names]
+        kept = [name for name in (*PLACE, EVENT_ID, *keep) if name in found and name not in schema.names]
         record = [F.col(CORRUPT)] if CORRUPT in found else []
         raws = [found[each.name][0].alias(f"_raw{number}") for number, each in enumerate(attributes)]
         values, problems, are_bad = [], [], [F.col(CORRUPT).isNotNull()] if record else []
@@ -195,6 +199,11 @@ def rejected_values(validated: DataFrame) -> DataFrame:
 
 def rejects_of_files(spark: SparkSession, bad: Sequence[BadFile]) -> DataFrame:
     """Return a reject for each file that cannot be read; columns as in `REJECTS`."""
+    if not bad:  # a Python list, even an empty one, would start Python workers
+        columns = (column.split() for column in REJECTS.split(", "))
+        return spark.range(0, numPartitions=1).select(
+            [F.lit(None).cast(kind).alias(name) for name, kind in columns]
+        )
     return spark.createDataFrame([(file, None, None, UNREADABLE, cause) for file, cause in bad], REJECTS)
 
 

@@ -25,6 +25,8 @@ LOCAL_OPTIONS: Options = {
     "spark.driver.host": "127.0.0.1",
     "spark.driver.bindAddress": "127.0.0.1",
     "spark.log.level": "FATAL",  # job failures are raised and reported by the caller
+    # Recording the Python call site of every column expression costs several calls to the JVM.
+    "spark.python.sql.dataFrameDebugging.enabled": "false",
     # Stopping a query with a Python source overflows the default stack in Spark's own expression parser.
     "spark.driver.extraJavaOptions": "-Xss8m",
 }
@@ -50,7 +52,7 @@ def get_session(cores: int | None = None, settings: Mapping[str, str] | None = N
     Raises
     ------
     StartError
-        A local session is needed and Java is missing.
+        A local session is needed and there is no Java that this Spark supports.
     """
     active = SparkSession.getActiveSession()
     if active is not None:
@@ -80,7 +82,7 @@ def local_session(cores: int | None = None, **options: str) -> SparkSession:
     Raises
     ------
     StartError
-        There is no Java.
+        There is no Java that this Spark supports.
     """
     _prepare_for_jvm()
     builder = SparkSession.builder.master(f"local[{cores or '*'},{TASK_FAILURES_MAX}]").appName(

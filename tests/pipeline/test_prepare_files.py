@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -164,6 +165,29 @@ def test_commands_say_what_was_rejected_and_why(spark: SparkSession, tmp_path: P
     assert made.exit_code == 1, made.output
     body = json.loads(made.stdout)
     assert (body["read"], body["written"], body["codes"]) == (2, 1, {"bad_domain": 1})
+
+
+def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
+    spark: SparkSession, tmp_path: Path
+) -> None:
+    from pubsub_cluster.pipeline.prepare.flights import prepare_flights
+    from tests.pipeline.flight_extract import write_extract
+
+    folder = write_extract(tmp_path / "extract")
+    airports, flights = folder / "airports.csv", folder / "flights.csv"
+    airports.write_text(re.sub(r"(?m)^(IAH,[^,]*),[^,]*", r"\1,north", airports.read_text()))
+    header, *rows = (line.split(",") for line in flights.read_text().splitlines())
+    to_houston = [number for number, row in enumerate(rows, 1) if row[header.index("dest")] == "IAH"]
+    rows[to_houston[1] - 1][header.index("distance")] = "far"
+    flights.write_text("".join(",".join(row) + "\n" for row in (header, *rows)))
+    found = prepare_flights(spark, str(tmp_path / "out"), folder=folder)
+    assert (found.rows, found.rejected) == (len(rows), len(to_houston))
+    assert len(rows_of(found.events)) == len(rows) - len(to_houston)
+    expected = [("flights.csv", number, "dest_lat", "north") for number in to_houston]
+    assert sorted(by_place(found.rejects)) == sorted(
+        [*expected, ("flights.csv", to_houston[1], "distance", "far")]
+    )
+    assert sorted(found.reasons.values()) == [1, len(to_houston)]
 
 
 def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_path: Path) -> None:
