@@ -8,7 +8,7 @@ to the file name and line number.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -25,6 +25,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
     ExpressionReader,
+    Form,
     encode_metadata,
     window_given,
 )
@@ -46,6 +47,7 @@ from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
 LINE_SHOWN_MAX = 4_096
+PARTS_CACHED_MAX, PART_SIZE_BYTES_MAX = 32_768, 512
 PLACES = [(FILE, pa.string()), (ROW, pa.int64())]
 PREPARED = [
     ("id", pa.string()), ("owner", pa.string()), ("expr", pa.string()), ("valid_from", pa.int64()),
@@ -103,6 +105,7 @@ class SubscriptionPreparer:
         self._owner = owner
         self._expressions = ExpressionReader(schema, limits)
         self._linter = Linter(schema)
+        self._remembered = lru_cache(PARTS_CACHED_MAX)(self._rewritten)
 
     def prepared(self, item: dict[str, Any], place: str) -> dict[str, Any]:
         """Return a subscription as a row of `PREPARED`.
@@ -124,14 +127,30 @@ class SubscriptionPreparer:
         owner = check_name(item.get("owner", DEFAULT_OWNER), what="owner", limits=self._limits)
         valid_from, valid_until = window_given(item.get("valid_from"), item.get("valid_until"))
         metadata = encode_metadata(item.get("metadata"), self._limits)
-        body = item["expr"] if dialect_of(item["expr"]) else expression_to_json(self._tree(item["expr"]))
-        form = self._expressions.normalised(body)
-        found = self._linter.check(form, msgspec.json.encode(item["expr"]), valid_from, valid_until)
+        written = msgspec.json.encode(item["expr"])
+        stored, form = self._compiled(item["expr"], written)
+        found = self._linter.check(form, written, valid_from, valid_until)
         return {
-            "id": name, "owner": owner, "expr": msgspec.json.encode(body).decode(), "valid_from": valid_from,
+            "id": name, "owner": owner, "expr": stored.decode(), "valid_from": valid_from,
             "valid_until": valid_until, "metadata": None if metadata is None else metadata.decode(),
             **({"warnings": msgspec.json.encode(found).decode()} if found else {}),
         }  # fmt: skip
+
+    def _compiled(self, given: Any, written: bytes) -> tuple[bytes, Form]:
+        """Return an expression as it is stored, and compiled; `written` is `given` as JSON."""
+        if written.startswith(b'{"and"') and b'"dialect"' not in written:
+            # Predicates recur, so the compilers and this method look them up instead of building a tree.
+            form = self._expressions.conjunction(written) or self._expressions.normalised(given)
+            parts = [
+                self._remembered(part) if len(part) <= PART_SIZE_BYTES_MAX else self._rewritten(part)
+                for part in map(msgspec.json.encode, given["and"])
+            ]
+            return b'{"and":[%b]}' % b",".join(parts), form
+        body = given if dialect_of(given) else expression_to_json(self._tree(given))
+        return msgspec.json.encode(body), self._expressions.normalised(body)
+
+    def _rewritten(self, written: bytes) -> bytes:
+        return msgspec.json.encode(expression_to_json(self._tree(msgspec.json.decode(written))))
 
     def _tree(self, given: Any) -> Expression:
         if isinstance(given, str):
@@ -350,7 +369,9 @@ def prepare_subscriptions(
     outcome.unpersist()
     for summary in summaries:
         on_warning(summary)
-    codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
+    codes = []
+    if counts["rejected"] or listing.bad:
+        codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
         subscriptions, rejects, len(listing.files), counts["read"], counts["read"] - counts["rejected"],
         counts["rejected"], {row["code"]: row["count"] for row in codes}, listing.bad,
