@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from pubsub_cluster.benchmarks.flights import parts as p
 from pubsub_cluster.benchmarks.flights.dataset import Flights
+from pubsub_cluster.benchmarks.flights.garbage import collection_paused
 from pubsub_cluster.benchmarks.flights.parts import Part
 
 TWIST_PROBABILITY = 0.2
@@ -270,6 +271,7 @@ KINDS: tuple[tuple[float, str, Callable[[_Draws], Iterator[list[Part]]]], ...] =
 )
 
 
+@collection_paused()
 def draw_alerts(flights: Flights, count: int, seed: int) -> list[Alert]:
     """Draw alerts.
 

@@ -11,11 +11,15 @@ import os
 import subprocess
 import sys
 import tempfile
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
+
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
+from pubsub_cluster.benchmarks.flights.garbage import collection_paused
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.pipeline.spark.java import find_java
 
@@ -23,6 +27,8 @@ TIMEOUT_S = 600.0
 NEEDED = ("pyspark", "pyarrow")
 JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 """The job is too short to benefit from the JVM's optimising compiler."""
+EVEN_TASKS = "spark.sql.files.openCostInBytes=0"
+"""Each input is one file. Spark's allowance for opening files would make its last task the smallest."""
 
 
 class Prepared(NamedTuple):
@@ -60,8 +66,9 @@ def prepare(alert_count: int, seed: int) -> Prepared:
     """Run the job and read its output; raise `NotPrepared` if it fails."""
     with tempfile.TemporaryDirectory(prefix="pubsub-cluster-demo-") as folder:
         command = [
-            sys.executable, "-m", "pubsub_cluster.cli", "pipeline", "prepare", "flights", "--alerts",
-            str(alert_count), "--seed", str(seed), "--output", folder, "--overwrite", "--json",
+            sys.executable, "-m", "pubsub_cluster.cli", "pipeline", "--conf", EVEN_TASKS, "prepare",
+            "flights", "--alerts", str(alert_count), "--seed", str(seed), "--output", folder, "--overwrite",
+            "--json",
         ]  # fmt: skip
         given = os.environ.get("JDK_JAVA_OPTIONS", "")
         environment = {**os.environ, "JDK_JAVA_OPTIONS": f"{JAVA_OPTIONS} {given}".strip()}
@@ -83,31 +90,24 @@ def prepare(alert_count: int, seed: int) -> Prepared:
         )
 
 
+@collection_paused()
 def alerts_of_subscriptions(folder: Path) -> list[Alert]:
     """Return alerts from prepared subscriptions, in the order of their ids."""
     import pyarrow as pa
     import pyarrow.parquet as pq
 
     table = pa.concat_tables(pq.read_table(path) for path in sorted(folder.glob("*.parquet"))).sort_by("id")
-    # 200,000 alerts share a few thousand predicates, so intern them.
-    decode = json.JSONDecoder(object_pairs_hook=_Interner()).decode
+    # 200,000 alerts are conjunctions of a few thousand predicates, so decode each of those once.
+    shared = cache(msgspec.json.decode)
+    split = msgspec.json.Decoder(dict[str, list[msgspec.Raw]]).decode
+
+    def decoded(expression: str) -> Any:
+        if not expression.startswith('{"and"'):
+            return shared(expression)
+        return {"and": [shared(bytes(part)) for part in split(expression)["and"]]}
+
     columns = [table[name].to_pylist() for name in ("id", "owner", "expr", "metadata")]
     return [
-        Alert(name, owner, decode(expression), json.loads(metadata)["sentence"])
+        Alert(name, owner, decoded(expression), msgspec.json.decode(metadata)["sentence"])
         for name, owner, expression, metadata in zip(*columns, strict=True)
     ]
-
-
-class _Interner:
-    """A JSON object hook that interns objects whose values are all scalars."""
-
-    def __init__(self) -> None:
-        self._known: dict[Any, dict[str, Any]] = {}
-
-    def __call__(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        try:
-            # The types are part of the key: 1 and 1.0 are equal and are not written alike.
-            key = tuple((name, type(value), value) for name, value in pairs)
-            return self._known.setdefault(key, dict(pairs))
-        except TypeError:  # a list or an object in it
-            return dict(pairs)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -16,7 +19,7 @@ from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.storage.files import local_copy, locate_table, writing_into
+from pubsub_cluster.pipeline.storage.files import locate_table, writing_into
 
 if TYPE_CHECKING:
     from pubsub_cluster.benchmarks.flights.alerts import Alert
@@ -206,16 +209,17 @@ def flights(
     check_output(output, output_kinds.EVENTS, [])
     if alert_count:
         check_output(f"{output}/{ALERTS_FOLDER}", output_kinds.ALERTS, [])
-    with Stages() as stages:
+    with Stages() as stages, TemporaryDirectory() as scratch, ThreadPoolExecutor(1) as thread:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
+        # Starting Spark leaves this process waiting, so it generates the alerts meanwhile.
+        drawing = thread.submit(_draw_alerts, Path(scratch), alert_count, seed) if alert_count else None
         spark = stages.run("starting Spark", lambda: spark_session(cores))
+        drawn = stages.run("generating alerts", drawing.result) if drawing else None
         from pubsub_cluster.pipeline.prepare.flights import prepare_flights
 
         found = prepare_flights(spark, output, overwrite=overwrite, on_stage=stages.say)
-        made = None
-        if alert_count:
-            made = _prepare_alerts(spark, output, alert_count, seed, overwrite, stages)
+        made = _prepare_alerts(spark, output, drawn, overwrite, stages) if drawn else None
     if as_json:
         alerts = None if made is None else _body(made)
         emit_json({"events": _body(found), "alerts": alerts, "seconds": stages.seconds})
@@ -225,19 +229,25 @@ def flights(
         _report_subscriptions(made, False, stages.seconds)
 
 
-def _prepare_alerts(spark: Any, output: str, count: int, seed: int, overwrite: bool, stages: Stages) -> Any:
-    """Draw alerts from the events that have been written, and prepare them."""
+def _draw_alerts(folder: Path, count: int, seed: int) -> Path:
+    """Write the demo's alerts to a file in `folder`, and return it."""
     from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
-    from pubsub_cluster.benchmarks.flights.dataset import flights_of_events
+    from pubsub_cluster.benchmarks.flights.dataset import read_flights
+
+    write_alerts(folder / ALERTS_FILE, draw_alerts(read_flights(), count, seed))
+    return folder / ALERTS_FILE
+
+
+def _prepare_alerts(spark: Any, output: str, drawn: Path, overwrite: bool, stages: Stages) -> Any:
+    """Move a file of alerts into the output, and prepare them."""
     from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
-    stages.say("generating alerts")
     folder = locate_table(output, spark) / ALERTS_FOLDER
     check_output(str(folder), output_kinds.ALERTS, [], spark)
     raw = folder / ALERTS_FILE
-    with local_copy(folder.parent / "events") as events, writing_into(folder) as local:
-        write_alerts(local / ALERTS_FILE, draw_alerts(flights_of_events(events), count, seed))
+    with writing_into(folder) as local:
+        shutil.move(drawn, local / ALERTS_FILE)
     return prepare_subscriptions(
         spark,
         [str(raw)],
