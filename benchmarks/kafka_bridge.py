@@ -25,8 +25,7 @@ from pubsub_cluster.benchmarks.peers.rules import expression
 from pubsub_cluster.benchmarks.peers.workloads import nested
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.gateway.kafka.bridge import Bridge
-from pubsub_cluster.gateway.kafka.outbox import POLL_S
+from pubsub_cluster.gateway.kafka.bridge import POLL_S, Bridge
 from pubsub_cluster.gateway.kafka.settings import Settings
 
 RULES, DISTINCT_EVENTS, RECORDS, ROUNDS = 100_000, 4_000, 100_000, 5
