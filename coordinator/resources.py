@@ -17,14 +17,15 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-import orjson
-
 from pubsub_cluster.coordinator.buffer_sizes import describe_buffers, fit_buffers
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX, WORKERS_MAX, ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
 from pubsub_cluster.coordinator.scheduling.worker_pool import Worker
+from pubsub_cluster.coordinator.storage.checked_json import encode_checked
+from pubsub_cluster.coordinator.storage.reserve import Reserve
 from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.paths import FACTS_FILE as FACTS_FILE
 from pubsub_cluster.protocol.paths import (
     LOCK_FILE,
     RECORDS_SOCKET_NAME,
@@ -53,7 +54,6 @@ from pubsub_cluster.workers import messages as worker_wire
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 FILES_MIN, FILES_PER_WORKER = 64, 6
-FACTS_FILE = "cluster.json"
 FACTS_FORMAT = 1
 WORKER_SOCKET_NAME = "workers.sock"
 COORDINATOR_COUNTERS = (
@@ -284,6 +284,7 @@ class Resources:
                 remedy=f"Stop it (pubsub-cluster stop --data {self.data_dir}) or choose another --data.",
                 path=str(self.data_dir),
             ) from None
+        Reserve(self.data_dir).release_if_needed()  # a start needs some room; the stores take it back
         os.ftruncate(handle, 0)
         os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
 
@@ -299,7 +300,7 @@ class Resources:
             "counters_segment": self.counters.name,
         }
         path = self.data_dir / FACTS_FILE
-        path.write_bytes(orjson.dumps(facts))
+        path.write_bytes(encode_checked(facts))
         self._undo.callback(path.unlink, missing_ok=True)
 
     def check_segments(self) -> None:

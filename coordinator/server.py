@@ -202,6 +202,7 @@ class Coordinator:
             jobs=self._jobs,
             restart=self.restart,
             take_statistics=self.runtime_settings.take_statistics,
+            outbox_damage_found=lambda count, records: self.durable.damage_found(count, records),
         )
 
     def _open_handlers(self) -> None:

@@ -19,6 +19,7 @@ DATA_DIR_VARIABLE = "PUBSUB_CLUSTER_DATA"
 CLIENT_SOCKET_NAME = "client.sock"
 RECORDS_SOCKET_NAME = "records.sock"
 LOCK_FILE = "owner.lock"
+FACTS_FILE = "cluster.json"
 PORT_MAX = 65_535
 # sun_path of sockaddr_un holds 108 bytes with its closing zero.
 SOCKET_PATH_SIZE_BYTES_MAX = 107

@@ -5,21 +5,22 @@ Either file alone shows that keys are required, so losing one does not open the 
 
 from __future__ import annotations
 
-import os
+import zlib
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
 import zmq
 
+from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.access import Role
-from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, put_in_place
+from pubsub_cluster.shm.files.packed_file import write_atomically
 from pubsub_cluster.system.fault_points import fault_point
 
 ACCOUNTS_FILE, SERVER_KEY_FILE = "accounts.json", "server.key"
-FORMAT = 1
+FORMAT, FORMAT_WITHOUT_CHECKSUM = 2, 1
 
 
 class Account(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,12 +35,13 @@ class Account(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AccountFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The contents of `ACCOUNTS_FILE`: accounts by name, and quotas by tenant."""
+    """The contents of `ACCOUNTS_FILE`: accounts by name, quotas by tenant, and a checksum of the key."""
 
     format: int
     requires_keys: bool
     accounts: dict[str, Account]
     quotas: dict[str, dict[str, int]]
+    server_key_crc: int | None = None
 
 
 class _Version(msgspec.Struct):
@@ -51,28 +53,37 @@ def read_accounts(data_dir: Path) -> AccountFile:
     path = data_dir / ACCOUNTS_FILE
     try:
         text = path.read_bytes()
-        if (found := msgspec.json.decode(text, type=_Version).format) != FORMAT:
+        if (found := msgspec.json.decode(text, type=_Version).format) not in (
+            FORMAT_WITHOUT_CHECKSUM,
+            FORMAT,
+        ):
             remedy = "Use the version of pubsub-cluster that wrote it."
             raise StoreError(f"{path} has an unknown format", seen=found, limit=FORMAT, remedy=remedy)
-        return msgspec.json.decode(text, type=AccountFile)
+        return msgspec.convert(decode_checked(text, is_required=False), AccountFile)
     except FileNotFoundError:
         return AccountFile(FORMAT, False, {}, {})
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise _unreadable(path, error) from None
 
 
-def write_accounts(data_dir: Path, contents: AccountFile) -> None:
+def write_accounts(
+    data_dir: Path, accounts: dict[str, Account], quotas: dict[str, dict[str, int]], server_key: bytes | None
+) -> None:
     """Replace the stored accounts durably, or raise `StoreError`."""
-    _write(data_dir / ACCOUNTS_FILE, msgspec.json.encode(contents))
+    key_crc = None if server_key is None else zlib.crc32(server_key)
+    contents = AccountFile(FORMAT, server_key is not None, accounts, quotas, key_crc)
+    _write(data_dir / ACCOUNTS_FILE, encode_checked(contents))
 
 
-def read_server_key(data_dir: Path, is_required: bool) -> bytes | None:
+def read_server_key(data_dir: Path, stored: AccountFile) -> bytes | None:
     """Return the cluster's secret key if it has one; raise `StoreError` if it is damaged or was lost."""
     path = data_dir / SERVER_KEY_FILE
-    if not is_required and not path.exists():
+    if not stored.requires_keys and not path.exists():
         return None
     try:
         key = path.read_bytes().strip()
+        if stored.server_key_crc not in (None, zlib.crc32(key)):
+            raise ValueError(f"it does not match its checksum in {ACCOUNTS_FILE}")
         zmq.curve_public(key)
     except (OSError, ValueError, zmq.ZMQError) as error:
         raise _unreadable(path, error) from None
@@ -97,13 +108,8 @@ def _unreadable(path: Path, error: Exception) -> StoreError:
 
 @fault_point("accounts.write")
 def _write(path: Path, data: bytes) -> None:
-    part = path.with_name(path.name + PART_SUFFIX)
     try:
-        with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-            file.write(data + b"\n")
-            file.flush()
-            os.fsync(file.fileno())
-        put_in_place(part, path)
+        write_atomically(path, data + b"\n")
     except OSError as error:
         raise StoreError(
             f"{path} cannot be written",

@@ -15,9 +15,7 @@ import msgspec
 import zmq
 
 from pubsub_cluster.coordinator.access.account_file import (
-    FORMAT,
     Account,
-    AccountFile,
     create_server_key,
     read_accounts,
     read_server_key,
@@ -49,7 +47,7 @@ class Accounts:
         self._data_dir = data_dir
         stored = read_accounts(data_dir)
         self.by_name, self.quotas = stored.accounts, stored.quotas
-        self.server_key = read_server_key(data_dir, stored.requires_keys)
+        self.server_key = read_server_key(data_dir, stored)
 
     def answer(self, header: Mapping[str, Any]) -> dict[str, Any]:
         """Carry out an `account` request; on return the change is durable.
@@ -115,7 +113,7 @@ class Accounts:
         return {"tenant": tenant, "quotas": dict.fromkeys(QUOTAS) | limits}
 
     def _save(self, accounts: dict[str, Account], quotas: dict[str, dict[str, int]]) -> None:
-        write_accounts(self._data_dir, AccountFile(FORMAT, self.server_key is not None, accounts, quotas))
+        write_accounts(self._data_dir, accounts, quotas, self.server_key)
         self.by_name, self.quotas = accounts, quotas
 
 

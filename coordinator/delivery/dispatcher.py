@@ -139,11 +139,12 @@ class Dispatcher:
         batch_id: str,
         events_json: Callable[[list[int]], list[bytes]],
         locate: GroupLocator | None = None,
+        fingerprint: int = 0,
     ) -> int:
         """Send each listener its matches from one publication.
 
         Each event is encoded once. Notifications beyond `NOTIFIED_SIZE_BYTES_MAX` are dropped, and the loss
-        is reported later.
+        is reported later. `fingerprint` identifies the batch's content for durable receivers.
 
         Returns the outbox record that the publisher's reply must wait for, or 0.
 
@@ -158,7 +159,11 @@ class Dispatcher:
         events = notified.events.tolist()
         event_json = dict(zip(events, events_json(events), strict=True))
         try:
-            record = self._keep(notified, catalogue, publisher, batch_id, event_json) if self.keeps else 0
+            record = (
+                self._keep(notified, catalogue, (publisher, batch_id, fingerprint), event_json)
+                if self.keeps
+                else 0
+            )
         except PubSubError:
             self.listeners.uncount(notified.number)
             raise
@@ -202,8 +207,7 @@ class Dispatcher:
         self,
         notified: NotificationBatch,
         catalogue: CatalogueReader,
-        publisher: str,
-        batch_id: str,
+        key: tuple[str, str, int],
         event_json: Texts,
     ) -> int:
         """Store the notifications of owners with durable receivers."""
@@ -221,7 +225,7 @@ class Dispatcher:
         if not parts:
             return 0
         body = Body([(event_idx, event_json[event_idx]) for event_idx in places], parts)
-        return self.durable.keep(publisher, batch_id, body)
+        return self.durable.keep(*key, body)
 
     def _push(
         self, listener: Listener, number: int, fields: dict[str, Any], body: list[dict[str, Any]]

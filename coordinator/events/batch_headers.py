@@ -7,6 +7,7 @@ checked, and several such batches can be coalesced into one chunk.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Sequence
 from typing import Any
 
@@ -42,6 +43,8 @@ class BatchShape:
     ----------
     batch_json : bytes
         The header, as JSON.
+    batch_crc : int
+        Its CRC-32.
     event_count : int
     is_dense : bool
         Whether any frame of `frame_bytes` bytes is valid: the columns have equal width and are padded to
@@ -57,6 +60,7 @@ class BatchShape:
             self.batch_json = orjson.dumps(batch)
         except orjson.JSONEncodeError as error:
             raise ProtocolError("a value in the batch header is too large", seen=str(error)) from None
+        self.batch_crc = zlib.crc32(self.batch_json)
         self.batch = batch
         self.sizes = sizes
         self.event_count: int = batch["event_count"]

@@ -349,6 +349,7 @@ class BatchService:
                 lambda event_idxs: self._groups.of_events(
                     publication.form.batch, publication.buffers, event_idxs
                 ),
+                publication.fingerprint,
             )
         except PubSubError as error:
             return Reply({}, error=error)

@@ -11,12 +11,11 @@ SAMPLED_BYTES = 4_096
 _GENERATED_ID = re.compile(r"b-[0-9a-f]{16}-[0-9]+")
 
 
-def fingerprint(publication: Publication) -> tuple[object, ...]:
-    """Return what two publications must share to get the same reply."""
+def fingerprint(publication: Publication) -> int:
+    """Return 64 bits that identify a batch's content. The outbox stores them, so they must not change."""
     # The client's own ids are random, so bulk publishing need not pay for a pass over every byte.
     is_sampled = publication.size_bytes > SAMPLED_BYTES and _GENERATED_ID.fullmatch(publication.key[-1])
-    checksum = 0
+    checksum = publication.size_bytes
     for buffer in publication.frames:
         checksum = zlib.crc32(buffer[:SAMPLED_BYTES] if is_sampled else buffer, checksum)
-    shape = hash(publication.form.batch_json)
-    return shape, publication.size_bytes, checksum, publication.answer, publication.ids, publication.owner
+    return publication.form.batch_crc << 32 | checksum

@@ -65,6 +65,8 @@ class Publication(msgspec.Struct):
         It is only answered: not delivered, counted or sampled. Implies `alone`.
     received_s : float
         When it arrived, on the monotonic clock.
+    fingerprint : int
+        Of the content (`coordinator.events.fingerprint`).
     owner : str or None
         The qualified owner to whom the sender is confined. The reply has only that owner's matches.
     owner_idx : int or None
@@ -83,6 +85,7 @@ class Publication(msgspec.Struct):
     is_repeat: bool = False
     is_dry_run: bool = False
     received_s: float = 0.0
+    fingerprint: int = 0
     owner: str | None = None
     owner_idx: int | None = None
 

@@ -96,7 +96,10 @@ class PublishHandler:
         key = self.batches.key(request, tenant)
         publication = self.batches.read(key, request)
         publication.owner = qualified(tenant, scope.owner)
-        known = reply_cache.begin(key, identity, request.request, fingerprint(publication))
+        publication.fingerprint = fingerprint(publication)
+        # A retry gets the same reply only if all of this is the same.
+        asked = publication.fingerprint, publication.answer, publication.ids, publication.owner
+        known = reply_cache.begin(key, identity, request.request, asked)
         if isinstance(known, Reply):
             return known
         if known is Waiting.IN_PROGRESS:

@@ -10,18 +10,19 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import uuid
-import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import numpy as np
 import orjson
 
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
-from pubsub_cluster.coordinator.storage.change_log_format import INSERT_GROUP
+from pubsub_cluster.coordinator.storage.change_log_format import LogState, Row, insert_rows
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, kept_groups
+from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.storage.snapshots import (
     RESTORE_FILE,
@@ -29,6 +30,12 @@ from pubsub_cluster.coordinator.storage.snapshots import (
     SNAPSHOT_PATTERN,
     SnapshotInfo,
     write_snapshot,
+)
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    SQLITE_ERRORS,
+    read_state,
+    transaction,
+    write_state,
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX as STATISTICS_PREFIX
@@ -40,7 +47,7 @@ from pubsub_cluster.language.schema.extensions import is_extension
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.store import rows_for
-from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
+from pubsub_cluster.shm.files.change_groups import NO_CHANGES, Change, read_groups, write_groups
 from pubsub_cluster.shm.files.packed_file import MAGIC, PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, free_shared_bytes
 from pubsub_cluster.system.fault_points import fault_point
@@ -56,7 +63,9 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
     Raises
     ------
     StoreError
-        The change log is damaged, or the path is not allowed.
+        The path is not allowed.
+    sqlite3.Error
+        The change log is damaged.
     OSError
         The file cannot be written; any existing file is unchanged.
     """
@@ -109,7 +118,7 @@ def _check_not_reserved(task: MaintenanceTask) -> None:
     prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, "coordinator.log")
     is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock", ".json", ".key"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
-    if is_snapshot or (is_own and path.parent == data_dir):
+    if is_snapshot or ((is_own or path.name == RESERVE_FILE) and path.parent == data_dir):
         raise StoreError(
             "the cluster uses this name for its own files",
             seen=task.path,
@@ -233,20 +242,23 @@ def exchange(data_dir: Path, lineage: str, version: int, next_handle: int) -> No
     with opened(path, BACKUP_KIND) as file:
         if file.facts["lineage"] != lineage:
             raise StoreError("the prepared restore belongs to a different backup", remedy="Restore again.")
-        meta = {
-            "lineage": lineage,
-            "schema": file.facts["schema"],
-            "version": str(max(version, file.facts["version"]) + 1),
-            "handle": str(max(next_handle, file.facts["next_handle"]) - 1),
-        }
-        replace_changes(data_dir, read_groups(file), meta)
+        replace_changes(
+            data_dir,
+            read_groups(file),
+            max(version, file.facts["version"]) + 1,
+            lineage=lineage,
+            schema=file.facts["schema"],
+            handle=max(next_handle, file.facts["next_handle"]) - 1,
+        )
     path.unlink(missing_ok=True)
 
 
 def replace_changes(
-    data_dir: Path, groups: Iterable[tuple[bytes, list[Change]]], meta: dict[str, str]
+    data_dir: Path, groups: Iterable[tuple[bytes, list[Change]]], version: int, **state: Any
 ) -> None:
-    """Replace the log's changes and the given metadata in one transaction.
+    """Replace the log's changes and the given fields of its `LogState` in one transaction.
+
+    The log then ends at `version`.
 
     Raises
     ------
@@ -256,9 +268,9 @@ def replace_changes(
     try:
         with contextlib.closing(sqlite3.connect(data_dir / STORE_FILE)) as connection:
             connection.execute("PRAGMA synchronous = FULL")
-            with write_lock(data_dir / STORE_FILE), connection:
-                _replace(connection, groups, meta)
-    except sqlite3.Error as error:
+            with write_lock(data_dir / STORE_FILE), transaction(connection):
+                _replace(connection, _rows(groups, version), state)
+    except SQLITE_ERRORS as error:
         raise StoreError(
             "the changes could not be committed",
             seen=str(error),
@@ -266,11 +278,17 @@ def replace_changes(
         ) from error
 
 
-@fault_point("restore.write")
-def _replace(
-    connection: sqlite3.Connection, groups: Iterable[tuple[bytes, list[Change]]], meta: dict[str, str]
-) -> None:
-    connection.execute("DELETE FROM changes")
+def _rows(groups: Iterable[tuple[bytes, list[Change]]], version: int) -> Iterator[Row]:
+    reached = 0
     for body, changes in groups:
-        connection.execute(INSERT_GROUP, (changes[0].version, changes[-1].version, body, zlib.crc32(body)))
-    connection.executemany("INSERT OR REPLACE INTO meta VALUES (?, ?)", list(meta.items()))
+        yield Row(reached + 1, changes[-1].version, body)
+        reached = changes[-1].version
+    if reached < version:
+        yield Row(reached + 1, version, NO_CHANGES)
+
+
+@fault_point("restore.write")
+def _replace(connection: sqlite3.Connection, rows: Iterable[Row], state: dict[str, Any]) -> None:
+    connection.execute("DELETE FROM changes")
+    insert_rows(connection, rows)
+    write_state(connection, msgspec.structs.replace(read_state(connection, LogState), **state))

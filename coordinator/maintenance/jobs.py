@@ -24,10 +24,12 @@ import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import exchange
-from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
+from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
+from pubsub_cluster.coordinator.maintenance.damage import DamageReport
+from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
 from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot, remove_foreign
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
@@ -100,6 +102,7 @@ class MaintenanceService:
     jobs: dict[int, Job]  # outlives the restart that follows a restore
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
+    outbox_damage_found: Callable[[int, list[int]], None]  # see `DurableService.damage_found`
 
     def __post_init__(self) -> None:
         given = orjson.dumps(self.given_schema.to_json()).decode()
@@ -147,11 +150,13 @@ class MaintenanceService:
                         "with.",
                     ) from error
                 self.snapshot_version = snapshot.facts.version
-                self._check_at_s = time.monotonic() + CHECK_AFTER_S  # recovery skips part of the log
         go_on()
         registry.replay(partial(store.replay, self.snapshot_version), go_on)
         check_stored(self.config, registry)
         registry.start_at(max(store.end.version, registry.version), store.end.handle + 1)
+        add_checksums(data_dir)
+        if registry.version:  # a start reads neither the log before the snapshot nor the outbox's bodies
+            self._check_at_s = time.monotonic() + CHECK_AFTER_S
 
     # ---- tasks ---------------------------------------------------------------------------------
 
@@ -216,6 +221,7 @@ class MaintenanceService:
             "working_on": self._running.kind if self._running else None,
             "damage": self.damage,
             "damaged": self.damage is not None,
+            **self.store.health.status(),
         }
 
     def tick(self, now_s: float) -> None:
@@ -316,6 +322,10 @@ class MaintenanceService:
         job.answer = answer
         if job.number == 0:
             self.damage = None
+        if job.kind == "check":
+            self._checked(DamageReport(**answer), now_s)
+        if job.kind == "verify" and answer["damaged_records"]:
+            self._check_at_s = now_s  # brings the damage into the status
         if job.kind == "snapshot":
             self.snapshot_version, self.snapshot = answer["version"], {**answer, "seconds": job.seconds}
             self._rests_until_s = now_s + WORK_SHARE * job.seconds
@@ -331,11 +341,27 @@ class MaintenanceService:
                 return
         job.state = "done"
 
+    def _checked(self, report: DamageReport, now_s: float) -> None:
+        for example in report.examples:
+            log.error("stored data is damaged: %s", example, extra=event("damage_found"))
+        health = self.store.health
+        # Each check finds the same damage again.
+        health.damaged_records = max(health.damaged_records, report.change_log + report.other_files)
+        self.outbox_damage_found(report.outbox, report.outbox_records)
+        if report.change_log:
+            remedy = f"The cluster continues to serve from memory. {DAMAGE_REMEDY}"
+            self.damage = StoreError(
+                "the change log is damaged", seen=report.examples[0], remedy=remedy
+            ).to_dict()
+            self._not_before_s = now_s + FAILURE_PAUSE_S
+
     def _failed(self, job: Job, error: dict[str, Any], now_s: float) -> None:
         if error["code"] == SegmentError.code and job.attempts < ATTEMPTS_MAX:  # the layout was swapped
             self._again(job)
             return
         job.state, job.error = "failed", error
+        if job.kind != "check" and error["condition"] == UNREADABLE_LOG:
+            self._check_at_s = now_s  # counts the damage
         if job.number == 0:
             log.error("%s: %s", job.kind, error_from_dict(error))
             self.damage = error

@@ -24,7 +24,6 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import replace_changes
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.storage.change_log_format import meta
 from pubsub_cluster.coordinator.storage.snapshots import SnapshotInfo, write_snapshot
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
@@ -43,7 +42,6 @@ from pubsub_cluster.shm.files.layout_folder import (
 from pubsub_cluster.shm.index.layout import layout_lengths, move_layout
 from pubsub_cluster.tuner import messages as wire
 
-FOLDER_KEY, BUILD_KEY = "layout_folder", "layout_build"
 FIRST_GENERATION = 1
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -62,8 +60,8 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
     if config.layout is None:
         return store
     folder = os.path.realpath(config.layout)
-    with contextlib.closing(store), store.reading() as connection:
-        is_new, known = store.is_empty(), meta(connection, FOLDER_KEY)
+    with contextlib.closing(store):
+        is_new, known = store.is_empty(), store.state().layout_folder
     if is_new:
         _take(open_folder(Path(folder)), folder, config, data_dir)
     elif known != folder:
@@ -99,15 +97,16 @@ def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir:
         for one in changes:
             yield from one.groups
 
-    beside = {
-        "lineage": lineage,
-        "schema": schema,
-        "version": str(version),
-        "handle": str(next_handle - 1),
-        FOLDER_KEY: folder,
-        BUILD_KEY: found.facts["build"],
-    }
-    replace_changes(data_dir, groups(), beside)
+    replace_changes(
+        data_dir,
+        groups(),
+        version,
+        lineage=lineage,
+        schema=schema,
+        handle=next_handle - 1,
+        layout_folder=folder,
+        layout_build=found.facts["build"],
+    )
 
 
 def _check(found: LayoutGeneration, config: ClusterConfig) -> None:
@@ -157,8 +156,7 @@ def prebuilt_layout(resources: Resources, store: ChangeLog, registry: Registry) 
         return None
     try:
         found = open_folder(config.layout)
-        with store.reading() as connection:
-            is_same = meta(connection, BUILD_KEY) == found.facts["build"]
+        is_same = store.state().layout_build == found.facts["build"]
         if not is_same or len(found.parts) != 1 or registry.version != found.facts["version"]:
             return None
         return _as_built(resources, registry, found)

@@ -20,9 +20,11 @@ import msgspec
 import orjson
 
 from pubsub_cluster.coordinator.maintenance import backup
-from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
-from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, compact, groups, live_changes
+from pubsub_cluster.coordinator.maintenance.damage import EXAMPLES_MAX, find_damage
+from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
+from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, compact, live_changes
 from pubsub_cluster.coordinator.storage.snapshots import SnapshotInfo, oldest_version, write_snapshot
+from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
 from pubsub_cluster.coordinator.storage.sqlite_file import BUSY_TIMEOUT_S
 from pubsub_cluster.coordinator.storage.statistics_file import copy_statistics
 from pubsub_cluster.language.errors import PubSubError, StoreError
@@ -33,6 +35,8 @@ from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, leave, lower_priority, tie_to_parent
 
+NO_SPACE_ERRORS = ("SQLITE_FULL", "SQLITE_IOERR_WRITE", "SQLITE_IOERR_SHMSIZE")
+
 
 @contextlib.contextmanager
 def table(path: Path) -> Iterator[sqlite3.Connection]:
@@ -41,9 +45,15 @@ def table(path: Path) -> Iterator[sqlite3.Connection]:
         connection = sqlite3.connect(path, timeout=BUSY_TIMEOUT_S)
         with contextlib.closing(connection):
             yield connection
-    except sqlite3.Error as error:
+    except SQLITE_ERRORS as error:
+        if getattr(error, "sqlite_errorname", "").startswith(NO_SPACE_ERRORS):
+            raise StoreError(
+                "the change log could not be written",
+                seen=f"{error} ({path})",
+                remedy="Free some disk space. Committed data was not modified.",
+            ) from error
         raise StoreError(
-            "the change log cannot be read",
+            UNREADABLE_LOG,
             seen=f"{error} ({path})",
             remedy="Run `pubsub-cluster verify` for details, and restore a backup if the log is damaged.",
         ) from error
@@ -56,7 +66,7 @@ def do(task: MaintenanceTask) -> dict[str, Any]:
         case "snapshot":
             return _snapshot(task)
         case "check":
-            return _check(task)
+            return msgspec.structs.asdict(find_damage(Path(task.data_dir)))
         case "backup":
             with table(task.store_path) as connection:
                 found = live_changes(connection, task.store_path, task.version)
@@ -77,6 +87,7 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     reader = CatalogueReader.attach(task.catalogue)  # first: the epoch may change during the read
     with table(path) as connection:
         found = live_changes(connection, path, task.version)
+        found.check()
         until = oldest_version(Path(task.data_dir), task.lineage)
         dead = found if until is None else live_changes(connection, path, until)
         dropped = compact(connection, path, dead)
@@ -106,19 +117,15 @@ def _check_same(found: LiveChanges, handles: Any, path: Path) -> None:
         )
 
 
-def _check(task: MaintenanceTask) -> dict[str, Any]:
-    """Check the integrity of the change log."""
-    with table(task.store_path) as connection:
-        said = [row[0] for row in connection.execute("PRAGMA quick_check(8)")]
-        if said != ["ok"]:
-            raise StoreError(
-                "the change log is damaged",
-                seen="; ".join(said)[:500],
-                remedy="The cluster continues to serve from memory. Restore a backup.",
-                path=str(task.store_path),
-            )
-        count = sum(len(changes) for _, changes in groups(connection, task.store_path, task.version))
-    return {"changes": count}
+def _with_damage(verification: dict[str, Any], task: MaintenanceTask) -> dict[str, Any]:
+    """Add the damage in all stored files to the differences that a verification found."""
+    damage = find_damage(Path(task.data_dir))
+    return {
+        **verification,
+        "differences": verification["differences"] + damage.total,
+        "examples": [*damage.examples, *verification["examples"]][:EXAMPLES_MAX],
+        "damaged_records": damage.total,
+    }
 
 
 def main(do: Callable[[MaintenanceTask], dict[str, Any]] = do, argv: list[str] | None = None) -> int:
@@ -130,8 +137,9 @@ def main(do: Callable[[MaintenanceTask], dict[str, Any]] = do, argv: list[str] |
     lower_priority(MAINTENANCE_NICENESS)
     configure_logging("maintenance")
     try:
-        answer = do(msgspec.json.decode(sys.stdin.buffer.read(), type=MaintenanceTask))
-        body = {"ok": True, "done": answer}
+        task = msgspec.json.decode(sys.stdin.buffer.read(), type=MaintenanceTask)
+        answer = do(task)
+        body = {"ok": True, "done": _with_damage(answer, task) if task.kind == "verify" else answer}
     except PubSubError as error:
         body = {"ok": False, "error": error.to_dict()}
     except OSError as error:

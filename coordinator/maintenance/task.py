@@ -8,6 +8,9 @@ import msgspec
 
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 
+UNREADABLE_LOG = "the change log cannot be read"
+"""The condition with which a job fails on a damaged log."""
+
 
 class MaintenanceTask(msgspec.Struct, frozen=True):
     """A maintenance job and the cluster state at its submission.

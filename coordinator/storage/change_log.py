@@ -11,18 +11,35 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.coordinator.storage.change_log_format import READABLE_FORMATS, meta, prepare
+import msgspec
+
+from pubsub_cluster.coordinator.storage.change_log_format import (
+    READABLE_FORMATS,
+    LogState,
+    Row,
+    insert_rows,
+    intact,
+    last_version,
+    prepare,
+    scan_rows,
+    select_rows,
+    stored_end,
+)
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    DamagedError,
+    read_state,
+    transaction,
+    write_state,
+)
 from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.files.change_groups import (
-    NO_CHANGES,
     SUBSCRIBE,
     UNSUBSCRIBE,
     UPDATE,
@@ -35,12 +52,10 @@ from pubsub_cluster.system.fault_points import fault_point
 STORE_FILE = "catalogue.sqlite"
 QUEUED_GROUPS_MAX = 1_024
 ADDED = {SUBSCRIBE: 1, UPDATE: 0, UNSUBSCRIBE: -1}  # subscriptions, by operation
-
-_INSERT = "INSERT INTO changes VALUES (?, ?, ?, ?, ?, ?, ?)"
-_LAST = "SELECT last_version FROM changes ORDER BY first_version DESC LIMIT 1"
-_COMPACTED = "SELECT value FROM meta WHERE key = 'version'"
-_SELECT = "SELECT body, crc FROM changes WHERE last_version > ? ORDER BY first_version"
-_SELECT_ONE = "SELECT body, crc FROM changes WHERE first_version <= ? ORDER BY first_version DESC LIMIT 1"
+DAMAGE_REMEDY = (
+    "The file is damaged. Put back a copy of the data directory, or restore a backup into a new one."
+)
+_COVERING = "WHERE first_version <= ? ORDER BY first_version DESC LIMIT 1"
 
 
 class Committed(NamedTuple):
@@ -87,24 +102,27 @@ class LogEnd(NamedTuple):
 
 
 def check_change_log(data_dir: Path, durability: str) -> SqliteFile:
-    """Return the log's file, unchanged; raise `StoreError` if it has another format or has lost changes."""
-    file = SqliteFile(data_dir / STORE_FILE, durability, "change log")
-    file.check_format(READABLE_FORMATS)
-    if not (data_dir / MARKS_FILE).exists():
-        return file
-    marks = Watermarks(data_dir)
-    last = max(int(file.peek(query) or 0) for query in (_LAST, _COMPACTED))
-    if last < marks.version:
-        missing = f"{file.path}-wal" if file.path.exists() else file.path
-        file.report_loss(
-            StoreError(
-                "the change log ends before the last acknowledged change",
-                seen=f"version {last} ({file.path})",
-                limit=f"version {marks.version}",
-                remedy=f"Put back {missing}, or restore a backup. To continue without the missing changes, "
-                f"remove {marks.path}.",
+    """Return the log's file, unchanged; raise `StoreError` if it has another format or has lost commits."""
+    file = SqliteFile(data_dir / STORE_FILE, durability, "change log", DAMAGE_REMEDY)
+    marks = read_marks(data_dir)  # first: a running cluster moves them on
+    with file.peeking() as connection:
+        file.check_format(connection, READABLE_FORMATS)
+        version, schema_writes = stored_end(connection)
+    for what, found, expected in (
+        ("version", version, marks.version),
+        ("schema change", schema_writes, marks.schema_writes),
+    ):
+        if found < expected:
+            missing = f"{file.path}-wal" if file.path.exists() else file.path
+            file.report_loss(
+                StoreError(
+                    "the change log ends before the last acknowledged change",
+                    seen=f"{what} {found} ({file.path})",
+                    limit=f"{what} {expected}",
+                    remedy=f"Put back {missing}, or restore a backup. To continue without the missing "
+                    f"changes, remove {data_dir / MARKS_FILE}.",
+                )
             )
-        )
     return file
 
 
@@ -130,6 +148,7 @@ class ChangeLog:
     end : LogEnd
         The end of the log when it was opened.
     marks : Watermarks
+    health : StoreHealth
     was_interrupted : bool
         The previous run did not close the log.
     """
@@ -138,17 +157,22 @@ class ChangeLog:
         self.path = data_dir / STORE_FILE
         self._file = check_change_log(data_dir, durability)
         self.was_interrupted = self._file.has_wal()
-        self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._disconnect)
+        self.health = self._file.health
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread
         self._next_group_id = 1
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         with self._file.explained("opened"), contextlib.closing(self._connect()) as connection:
             with write_lock(self.path):
                 prepare(connection)
-            self.lineage = str(meta(connection, "lineage"))
-            self.end = self._end(connection)
+            state = read_state(connection, LogState)
+            self.lineage = state.lineage
+            self.end = LogEnd(last_version(connection), state.handle)
+        self._last_version = self.end.version  # owned by the commit thread
         self._file.opened()
         self.marks = Watermarks(data_dir)
+        self.marks.committed(self.end.version)
+        self.marks.schema_committed(state.schema_writes)
+        self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._file.is_failing)
 
     @property
     def wake_fd(self) -> int:
@@ -156,11 +180,22 @@ class ChangeLog:
         return self._thread.wake_fd
 
     def replay(self, after: int = 0) -> Iterator[Change]:
-        """Yield every durable change later than version `after`, in order."""
+        """Yield every durable change later than version `after`, in order.
+
+        Raises
+        ------
+        StoreError
+            A record is damaged or missing.
+        """
+        reached, expected = after, self._last_version
         with self.reading() as connection:
-            for body, crc in connection.execute(_SELECT, (after,)):
-                changes = decode_changes(body, crc, self.path)
-                yield from [change for change in changes if change.version > after]
+            for row in map(intact, scan_rows(connection, after)):
+                yield from [
+                    change for change in decode_changes(row.body, self.path) if change.version > after
+                ]
+                reached = row.last_version
+            if reached < expected:
+                raise DamagedError(f"the versions {reached + 1} to {expected} are missing")
 
     def expressions(self, versions: Iterable[int]) -> dict[int, bytes]:
         """Return the expressions of durable changes by their versions, each as it was given.
@@ -177,17 +212,23 @@ class ChangeLog:
         with self.reading() as connection:
             for version in sorted(versions):
                 if version not in group:
-                    body, crc = connection.execute(_SELECT_ONE, (version,)).fetchone() or (NO_CHANGES, None)
-                    changes = decode_changes(body, crc, self.path)
-                    group = {change.version: change.expression for change in changes}
+                    group = {
+                        change.version: change.expression
+                        for row in select_rows(connection, _COVERING, version)
+                        for change in decode_changes(intact(row).body, self.path)
+                    }
                 if (expression := group.get(version)) is not None:
                     found[version] = expression
         return found
 
+    def state(self) -> LogState:
+        """Return what the log holds besides changes."""
+        with self.reading() as connection:
+            return read_state(connection, LogState)
+
     def stored_schema(self) -> str | None:
         """Return the schema, as JSON, under which the changes were made; None for a new directory."""
-        with self.reading() as connection:
-            return meta(connection, "schema")
+        return self.state().schema
 
     @fault_point("schema.write")
     def keep_schema(self, schema_json: str) -> None:
@@ -196,17 +237,23 @@ class ChangeLog:
             self._file.explained("written"),
             write_lock(self.path),
             contextlib.closing(self._connect()) as connection,
-            connection,
+            transaction(connection),
         ):
-            connection.execute("INSERT OR REPLACE INTO meta VALUES ('schema', ?)", (schema_json,))
+            state = read_state(connection, LogState)
+            writes = state.schema_writes + 1
+            write_state(connection, msgspec.structs.replace(state, schema=schema_json, schema_writes=writes))
+        self.marks.schema_committed(writes)
 
     def is_empty(self) -> bool:
         """Return whether no change was ever made."""
         with self.reading() as connection:
-            return self._end(connection).version == 0
+            return last_version(connection) == 0
 
     def start(self) -> None:
         """Start the committing thread."""
+        with self._file.explained("opened"):
+            self._connection = self._connect()  # first: a full disk has room for it only now
+        self._file.check_room()
         self._thread.start()
 
     def commit(self, changes: list[Change], origin: Origin = NO_ORIGIN) -> int:
@@ -235,37 +282,40 @@ class ChangeLog:
     def close(self) -> None:
         """Commit what is queued and end the thread; `poll` still gives the last reports."""
         self._thread.close()
+        if self._connection is not None:
+            self._connection.close()
 
     def _commit_all(self, groups: list[_Group]) -> list[Committed]:
+        assert self._connection is not None
         if self._failure is None and groups:
+            size_bytes = sum(len(group.body) for group in groups)
             try:
-                with self._file.explained("written"):
-                    self._file.check()
-                    self._connection = self._connection or self._connect()
-                    with write_lock(self.path):
-                        _write(self._connection, groups)
-                self.marks.committed(groups[-1].last_version)
+                with self._file.writing(size_bytes), write_lock(self.path):
+                    self._file.admit(self._connection, size_bytes)
+                    _write(self._connection, self._rows(groups))
+                self._last_version = groups[-1].last_version
+                self.marks.committed(self._last_version)
             except StoreError as error:
                 self._failure = error
-            except Exception as error:  # fail the groups but keep the thread alive
-                self._failure = StoreError("the change log could not be written", seen=repr(error))
+        elif self._file.is_probe_due():
+            with contextlib.suppress(sqlite3.Error), write_lock(self.path):
+                self._file.probe(self._connection)
         return self._reports(groups)
+
+    def _rows(self, groups: list[_Group]) -> list[Row]:
+        """Return rows that follow the log's end without a gap."""
+        ends = [self._last_version, *(group.last_version for group in groups)]
+        return [
+            Row(min(end + 1, group.first_version), group.last_version, group.body, *group.origin)
+            for end, group in zip(ends, groups, strict=False)
+        ]
 
     @fault_point("store.report")
     def _reports(self, groups: list[_Group]) -> list[Committed]:
         return [Committed(group.group_id, self._failure) for group in groups]
 
-    def _disconnect(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-
     def _connect(self) -> sqlite3.Connection:
         return self._file.connect()
-
-    def _end(self, connection: sqlite3.Connection) -> LogEnd:
-        (last,) = connection.execute(_LAST).fetchone() or (0,)
-        version, handle = (int(meta(connection, key) or 0) for key in ("version", "handle"))
-        return LogEnd(max(version, last), handle)
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
@@ -276,12 +326,11 @@ class ChangeLog:
 
 
 @fault_point("store.write")
-def _write(connection: sqlite3.Connection, groups: list[_Group]) -> None:
+def _write(connection: sqlite3.Connection, rows: list[Row]) -> None:
     with connection:
-        _insert(connection, groups)
+        _insert(connection, rows)
 
 
 @fault_point("store.insert")
-def _insert(connection: sqlite3.Connection, groups: list[_Group]) -> None:
-    rows = [(*group[1:4], zlib.crc32(group.body), *group.origin) for group in groups]
-    connection.executemany(_INSERT, rows)
+def _insert(connection: sqlite3.Connection, rows: list[Row]) -> None:
+    insert_rows(connection, rows)

@@ -16,6 +16,7 @@ from typing import Generic, TypeVar
 
 from pubsub_cluster.language.errors import StoreError
 
+RETRY_S = 0.5
 Work = TypeVar("Work")
 Report = TypeVar("Report")
 
@@ -32,8 +33,8 @@ class CommitThread(Generic[Work, Report]):
     do : callable
         ``do(works) -> reports``, in the thread: carries out all that had queued up, in order. It must not
         raise.
-    at_end : callable
-        Called in the thread when it ends.
+    is_failing : callable
+        While it returns True, `do` is called at least every `RETRY_S`, even without work.
 
     Attributes
     ----------
@@ -46,11 +47,11 @@ class CommitThread(Generic[Work, Report]):
         name: str,
         queued_max: int,
         do: Callable[[list[Work]], Iterable[Report]],
-        at_end: Callable[[], None],
+        is_failing: Callable[[], bool],
     ) -> None:
         self._name = name
         self._do = do
-        self._at_end = at_end
+        self._is_failing = is_failing
         self._queued_max = queued_max
         self._queue: queue.Queue[Work | None] = queue.Queue(queued_max)
         self._reports: deque[Report] = deque()
@@ -106,10 +107,12 @@ class CommitThread(Generic[Work, Report]):
             works, closing = self._take_all()
             self._reports.extend(self._do(works))
             os.eventfd_write(self.wake_fd, 1)
-        self._at_end()
 
     def _take_all(self) -> tuple[list[Work], bool]:
-        first = self._queue.get()
+        try:
+            first = self._queue.get(timeout=RETRY_S if self._is_failing() else None)
+        except queue.Empty:
+            return [], False
         if first is None:
             return [], True
         found = [first]

@@ -10,14 +10,28 @@ from __future__ import annotations
 
 import sqlite3
 import time
-import zlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
 import numpy as np
 
-from pubsub_cluster.coordinator.storage.change_log_format import INSERT_GROUP
+from pubsub_cluster.coordinator.storage.change_log_format import (
+    Damage,
+    LogState,
+    Row,
+    insert_rows,
+    intact,
+    scan_rows,
+    select_rows,
+)
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    DamagedError,
+    read_state,
+    transaction,
+    write_state,
+)
 from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
 from pubsub_cluster.language.arrays import I8, U8
 from pubsub_cluster.shm.files.change_groups import (
@@ -32,8 +46,6 @@ from pubsub_cluster.system.fault_points import fault_point
 DEAD_SHARE_MIN = 0.2
 DEAD_MIN = 1_000
 PAUSE_S = 0.01
-_GROUPS = "SELECT first_version, last_version, body, crc FROM changes WHERE last_version <= ? ORDER BY 1"
-_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 
 
 class LiveChanges(NamedTuple):
@@ -43,8 +55,6 @@ class LiveChanges(NamedTuple):
     ----------
     version : int
         The last version read.
-    last_version : int
-        The highest version ever assigned, according to the log.
     total : int
         Changes in the table.
     live : int64[n]
@@ -54,15 +64,22 @@ class LiveChanges(NamedTuple):
     next_handle : int
     metadata : dict of str to bytes
         By id, of live subscriptions that have any.
+    damage : list of Damage
+        Records that could not be read. If there are any, the other fields are incomplete.
     """
 
     version: int
-    last_version: int
     total: int
     live: I8
     handles: I8
     next_handle: int
     metadata: dict[str, bytes]
+    damage: list[Damage]
+
+    def check(self) -> None:
+        """Raise `DamagedError` unless every record was read."""
+        if self.damage:
+            raise DamagedError(self.damage[0].description)
 
     def version_of(self, handle: U8) -> I8:
         """Return the version of the last change of each of these handles, all of which are live."""
@@ -71,23 +88,35 @@ class LiveChanges(NamedTuple):
         return found
 
 
-def groups(connection: sqlite3.Connection, path: Path, version: int) -> Iterator[tuple[int, list[Change]]]:
-    """Yield first version and changes of each group that ends at `version` at the latest."""
-    for first, _, body, crc in connection.execute(_GROUPS, (version,)):
-        yield first, decode_changes(body, crc, path)
+def groups(
+    connection: sqlite3.Connection, path: Path, version: int, damage: list[Damage] | None = None
+) -> Iterator[tuple[int, list[Change]]]:
+    """Yield first version and changes of each intact group up to `version`; add the others to `damage`."""
+    for row in _rows_until(connection, version):
+        if isinstance(row, Row):
+            yield row.first_version, decode_changes(row.body, path)
+        elif damage is not None:
+            damage.append(row)
+
+
+def _rows_until(connection: sqlite3.Connection, version: int) -> Iterator[Row | Damage]:
+    """Yield the rows that end at `version` at the latest, which must be in the log."""
+    reached: int | None = 0
+    for row in scan_rows(connection):
+        if isinstance(row, Row) and row.last_version > version:
+            return
+        reached = row.last_version if isinstance(row, Row) else None
+        yield row
+    if reached is not None and reached < version:
+        yield Damage(f"the versions {reached + 1} to {version} are missing")
 
 
 def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> LiveChanges:
-    """Scan the log up to `version` and return its live changes.
-
-    Raises
-    ------
-    StoreError
-        A group is damaged.
-    """
+    """Scan the log up to `version` and return its live changes."""
+    damage: list[Damage] = []
     facts: list[int] = []
     metadata: dict[str, tuple[int, bytes]] = {}
-    for _, changes in groups(connection, path, version):
+    for _, changes in groups(connection, path, version, damage):
         for change in changes:
             facts += (change.handle, change.version, change.operation)
             if change.metadata is not None:
@@ -101,25 +130,21 @@ def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> Li
     alive = set(versions[np.isin(versions, [at for at, _ in metadata.values()])].tolist())
     return LiveChanges(
         version,
-        max(int(number.max(initial=0)), _meta(connection, "version")),
         len(handle),
         versions,
         handle[live],
-        max(int(handle.max(initial=0)), _meta(connection, "handle")) + 1,
+        max(int(handle.max(initial=0)), read_state(connection, LogState).handle) + 1,
         {name: data for name, (at, data) in metadata.items() if at in alive},
+        damage,
     )
 
 
-def _meta(connection: sqlite3.Connection, key: str) -> int:
-    row = connection.execute("SELECT value FROM meta WHERE key = ?", (key,)).fetchone()
-    return int(row[0]) if row else 0
-
-
 def kept_groups(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> Iterator[list[Change]]:
-    """Yield the live changes in groups of `GROUP_CHANGES`, in version order."""
+    """Yield the live changes in groups of `GROUP_CHANGES`, in version order; raises `DamagedError`."""
+    found.check()
     waiting: list[Change] = []
-    for _, changes in groups(connection, path, found.version):
-        waiting += _kept(changes, found)
+    for row in map(intact, _rows_until(connection, found.version)):
+        waiting += _kept(decode_changes(row.body, path), found)
         if len(waiting) >= GROUP_CHANGES:
             yield waiting
             waiting = []
@@ -135,67 +160,62 @@ def _kept(changes: list[Change], found: LiveChanges) -> list[Change]:
 
 
 def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> int:
-    """Delete superseded changes if there are enough of them; return the number deleted."""
+    """Delete superseded changes if there are enough of them; return the number deleted.
+
+    Raises
+    ------
+    sqlite3.Error
+        The log is damaged or cannot be written.
+    """
+    found.check()
     dead = found.total - len(found.live)
     if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total):
         return 0
     connection.execute("PRAGMA synchronous = NORMAL")  # only write order matters here
-    connection.isolation_level = None
-    firsts: list[int] = []
-    waiting: list[Change] = []
-    for first, changes in list_of_firsts(connection, path, found):
-        kept = _kept(changes, found)
-        if len(kept) == len(changes) and not waiting and len(kept) >= GROUP_CHANGES // 2:
-            continue  # nothing to compact
-        firsts.append(first)
-        waiting += kept
-        if len(waiting) >= GROUP_CHANGES or len(firsts) >= GROUP_CHANGES:
-            with write_lock(path):
-                _rewrite(connection, firsts, waiting, found)
-            firsts, waiting = [], []
-            time.sleep(PAUSE_S)
-    if firsts:
+    for row in _merged_rows(connection, path, found):
         with write_lock(path):
-            _rewrite(connection, firsts, waiting, found)
+            _rewrite(connection, row, found)
+        time.sleep(PAUSE_S)
     return dead
 
 
-def list_of_firsts(
-    connection: sqlite3.Connection, path: Path, found: LiveChanges
-) -> Iterator[tuple[int, list[Change]]]:
-    """Like `groups`, but with one query per group, so that the log can be modified meanwhile."""
-    listed = connection.execute(
-        "SELECT first_version FROM changes WHERE last_version <= ? ORDER BY 1", (found.version,)
-    ).fetchall()
-    for (first,) in listed:
-        body, crc = connection.execute(
-            "SELECT body, crc FROM changes WHERE first_version = ?", (first,)
-        ).fetchone()
-        yield first, decode_changes(body, crc, path)
+def _merged_rows(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> Iterator[Row]:
+    """Yield rows that each replace a run of adjacent rows, and cover the same versions."""
+    first = reached = run_count = 0
+    waiting: list[Change] = []
+    # One query per row, so that the log can be modified meanwhile.
+    while row := next(map(intact, select_rows(connection, "WHERE first_version = ?", reached + 1)), None):
+        if row.last_version > found.version:
+            break
+        changes = decode_changes(row.body, path)
+        kept = _kept(changes, found)
+        if (
+            len(kept) == len(changes) and not waiting and len(kept) >= GROUP_CHANGES // 2
+        ):  # nothing to compact
+            if run_count:
+                yield Row(first, reached, encode_changes(waiting))
+            reached, run_count = row.last_version, 0
+            continue
+        first = first if run_count else row.first_version
+        reached, run_count = row.last_version, run_count + 1
+        waiting += kept
+        if len(waiting) >= GROUP_CHANGES or run_count >= GROUP_CHANGES:
+            yield Row(first, reached, encode_changes(waiting))
+            waiting, run_count = [], 0
+    if run_count:
+        yield Row(first, reached, encode_changes(waiting))
 
 
 @fault_point("compaction.write")
-def _rewrite(
-    connection: sqlite3.Connection, firsts: list[int], kept: list[Change], found: LiveChanges
-) -> None:
-    connection.execute("BEGIN IMMEDIATE")
-    try:
-        _replace(connection, firsts, kept, found)
-        connection.execute("COMMIT")
-    except BaseException:
-        connection.execute("ROLLBACK")
-        raise
+def _rewrite(connection: sqlite3.Connection, row: Row, found: LiveChanges) -> None:
+    with transaction(connection):
+        _replace(connection, row, found)
 
 
 @fault_point("compaction.replace")
-def _replace(
-    connection: sqlite3.Connection, firsts: list[int], kept: list[Change], found: LiveChanges
-) -> None:
-    # Keep the high-water marks, so that deleted versions and handles are not reused.
-    connection.executemany(
-        _META, [("version", str(found.last_version)), ("handle", str(found.next_handle - 1))]
-    )
-    connection.executemany("DELETE FROM changes WHERE first_version = ?", [(first,) for first in firsts])
-    if kept:
-        body = encode_changes(kept)
-        connection.execute(INSERT_GROUP, (kept[0].version, kept[-1].version, body, zlib.crc32(body)))
+def _replace(connection: sqlite3.Connection, row: Row, found: LiveChanges) -> None:
+    state = read_state(connection, LogState)
+    if state.handle < found.next_handle - 1:  # deleted handles must not be reused
+        write_state(connection, msgspec.structs.replace(state, handle=found.next_handle - 1))
+    connection.execute("DELETE FROM changes WHERE first_version BETWEEN ? AND ?", row[:2])
+    insert_rows(connection, [row])

@@ -13,16 +13,13 @@ from typing import Any
 import orjson
 
 from pubsub_cluster.coordinator.storage.change_log import NO_ORIGIN, ChangeLog, Origin
+from pubsub_cluster.coordinator.storage.change_log_format import Row, intact, select_rows
 from pubsub_cluster.shm.files.change_groups import Change, decode_changes
 
 REQUEST_SIZE_BYTES_MAX = 1_024
 RECALLED_GROUPS_MAX = 4_096
 RECALLED_SIZE_BYTES_MAX = 32 << 20  # limits the change data scanned at start-up
-_RECENT = """
-SELECT request, first_item, refused, first_version, length(body) FROM changes
-WHERE request IS NOT NULL ORDER BY first_version DESC LIMIT ?
-"""
-_GROUP = "SELECT body, crc FROM changes WHERE first_version = ? AND request = ?"
+_RECENT = "WHERE request IS NOT NULL ORDER BY first_version DESC LIMIT ?"
 
 
 def origin_of(op: str, request: str, first_item: int, results: list[dict[str, Any]], is_good: bool) -> Origin:
@@ -53,12 +50,14 @@ class RecoveredRequests:
     def __init__(self, store: ChangeLog, answer: Callable[[Change], dict[str, Any]]) -> None:
         self._store = store
         self._answer = answer
-        self._groups: dict[str, dict[int, tuple[int, bytes | None]]] = {}  # by request and first item
+        self._groups: dict[str, dict[int, int]] = {}  # first versions, by request and first item
         size_bytes = 0
         with store.reading() as connection:
-            for request, first, refused, version, size in connection.execute(_RECENT, (RECALLED_GROUPS_MAX,)):
-                self._groups.setdefault(request, {}).setdefault(first, (version, refused))
-                size_bytes += size
+            for row in select_rows(connection, _RECENT, RECALLED_GROUPS_MAX):
+                if not isinstance(row, Row) or row.request is None:  # recovery or the check reports damage
+                    continue
+                self._groups.setdefault(row.request, {}).setdefault(row.first_item, row.first_version)
+                size_bytes += len(row.body)
                 if size_bytes > RECALLED_SIZE_BYTES_MAX:
                     return
 
@@ -73,16 +72,15 @@ class RecoveredRequests:
         if not self._groups:
             return None
         name = f"{op} {request}"
-        version, refused = self._groups.get(name, {}).get(first_item, (0, None))
-        if not version:
+        version = self._groups.get(name, {}).get(first_item)
+        if version is None:
             return None
         with self._store.reading() as connection:
-            row = connection.execute(_GROUP, (version, name)).fetchone()
-        if row is None:  # compacted since
+            row = next(map(intact, select_rows(connection, "WHERE first_version = ?", version)), None)
+        if row is None or row.request != name:  # compacted since
             return None
-        body, crc = row
-        changes = decode_changes(body, crc, self._store.path)
-        errors = orjson.loads(refused or b"{}")
+        changes = decode_changes(row.body, self._store.path)
+        errors = orjson.loads(row.refused or b"{}")
         good = iter(changes)
         return [
             {"ok": False, "error": errors[str(idx)]} if str(idx) in errors else self._answer(next(good))

@@ -6,16 +6,15 @@ because they do not belong in backups.
 
 from __future__ import annotations
 
-import contextlib
 import logging
-import os
 from pathlib import Path
 
 import msgspec
 
+from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked
 from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistics
 from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, put_in_place
+from pubsub_cluster.shm.files.packed_file import write_atomically
 from pubsub_cluster.tuner.messages import FrozenTable
 
 SETTINGS_FILE = "settings.json"
@@ -56,7 +55,8 @@ def read_settings(data_dir: Path) -> Settings:
     """
     path = data_dir / SETTINGS_FILE
     try:
-        stored = msgspec.json.decode(path.read_bytes(), type=dict[str, object])
+        text = path.read_bytes()
+        stored = msgspec.json.decode(text, type=dict[str, object])
         if stored.get("format", SETTINGS_FORMAT) != SETTINGS_FORMAT:
             raise StoreError(
                 "the settings file has an unsupported format",
@@ -64,12 +64,13 @@ def read_settings(data_dir: Path) -> Settings:
                 limit=SETTINGS_FORMAT,
                 remedy=f"Start the version of pubsub-cluster that wrote it, or remove {path}.",
             )
+        stored = decode_checked(text, is_required=False)
         if unknown := sorted(stored.keys() - set(Settings.__struct_fields__)):
             log.warning("ignoring the stored keys %s, which are unknown (%s)", unknown, path)
         return msgspec.convert(stored, Settings)
     except FileNotFoundError:
         return Settings()
-    except (OSError, UnicodeDecodeError, msgspec.DecodeError) as error:
+    except (OSError, ValueError, msgspec.DecodeError) as error:
         log.warning("ignoring the stored `tune set` settings: %s (%s)", error, path)
         return Settings()
 
@@ -82,19 +83,11 @@ def write_settings(data_dir: Path, settings: Settings) -> None:
     StoreError
     """
     path = data_dir / SETTINGS_FILE
-    part = path.with_name(path.name + PART_SUFFIX)
     try:
-        descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(msgspec.json.format(msgspec.json.encode(settings), indent=1))
-            file.flush()
-            os.fsync(file.fileno())
-        put_in_place(part, path)
+        write_atomically(path, msgspec.json.format(encode_checked(settings), indent=1))
     except OSError as error:
-        with contextlib.suppress(OSError):
-            part.unlink(missing_ok=True)
         raise StoreError(
             "the settings could not be saved",
-            seen=f"{error} ({path})",
+            seen=f"{error.strerror} ({path})",
             remedy="Nothing was set. Free disk space, or make the data directory writable; try again.",
         ) from error

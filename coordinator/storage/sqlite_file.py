@@ -1,4 +1,4 @@
-"""Opens a SQLite file in the data directory and translates its errors."""
+"""Opens a SQLite file in the data directory, admits writes to it and translates its errors."""
 
 from __future__ import annotations
 
@@ -6,15 +6,30 @@ import contextlib
 import logging
 import os
 import sqlite3
+import time
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from pathlib import Path
-from typing import Any
 
+from pubsub_cluster.coordinator.storage.commit_thread import RETRY_S
+from pubsub_cluster.coordinator.storage.reserve import Reserve
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    SQLITE_ERRORS,
+    DamagedError,
+    is_damage,
+    read_meta,
+    table_definitions,
+    truncate_wal,
+    write_meta,
+)
+from pubsub_cluster.coordinator.storage.store_health import StoreHealth
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.system.file_lock import file_lock
 
 BUSY_TIMEOUT_S = 5.0
+PAGE_SIZE_BYTES = 4_096
 WAL_SIZE_BYTES_KEPT = 64 << 20  # long reads can make the WAL grow
+PROBE_SIZE_BYTES_MAX = 1 << 20
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -43,41 +58,66 @@ class SqliteFile:
         ``full`` (synchronous=FULL) or ``normal``.
     what : str
         Its name in errors.
+    damage_remedy : str
+        What to do if it is damaged.
+
+    Attributes
+    ----------
+    health : StoreHealth
     """
 
-    def __init__(self, path: Path, durability: str, what: str) -> None:
+    def __init__(self, path: Path, durability: str, what: str, damage_remedy: str) -> None:
         self.path = path
+        self.health = StoreHealth(what)
         self._durability = durability
         self._what = what
+        self._damage_remedy = damage_remedy
         self._inode = -1
+        self._probe_size_bytes, self._probe_at_s = 0, 0.0
+
+    @cached_property
+    def reserve(self) -> Reserve:
+        """The reserve of the file's directory."""
+        return Reserve(self.path.parent)
 
     def has_wal(self) -> bool:
         """Return whether there is a write-ahead log, which a clean stop removes."""
         wal = Path(f"{self.path}-wal")
         return wal.exists() and wal.stat().st_size > 0
 
-    def peek(self, query: str) -> Any:
-        """Return one value without changing the file; None if the file, table or row is missing."""
-        if not self.path.exists():
-            return None
-        uri = f"{self.path.absolute().as_uri()}?mode=ro"
-        with self.explained("opened"), contextlib.closing(sqlite3.connect(uri, uri=True)) as connection:
-            try:
-                row = connection.execute(query).fetchone()
-            except sqlite3.OperationalError as error:
-                # A rollback journal is left only by a crash while the file was being created.
-                if "no such table" in str(error) or error.sqlite_errorname == "SQLITE_READONLY_ROLLBACK":
-                    return None
-                raise
-            return row[0] if row else None
+    @contextlib.contextmanager
+    def peeking(self) -> Iterator[sqlite3.Connection]:
+        """Yield a connection that changes nothing; to an empty database if the file was never completed."""
+        with self.explained("opened"), contextlib.ExitStack() as stack:
+            connection = None
+            if self.path.exists():
+                connection = sqlite3.connect(f"{self.path.absolute().as_uri()}?mode=ro", uri=True)
+                stack.callback(connection.close)
+                try:
+                    table_definitions(connection)
+                except sqlite3.OperationalError as error:
+                    # A rollback journal is left only by a crash while the file was being created.
+                    if getattr(error, "sqlite_errorname", "") != "SQLITE_READONLY_ROLLBACK":
+                        raise
+                    connection = None
+            yield connection or stack.enter_context(contextlib.closing(sqlite3.connect(":memory:")))
 
-    def check_format(self, readable: Sequence[str]) -> None:
+    def check_format(self, connection: sqlite3.Connection, readable: Sequence[str]) -> None:
         """Raise `StoreError` if the file has another format than these, of which the last is current."""
-        found = self.peek("SELECT value FROM meta WHERE key = 'format'")
-        if found is not None and found not in readable:
+        tables = table_definitions(connection)
+        if not tables:
+            return
+        found = read_meta(connection, "format")
+        if found is None:
+            # Older releases created the tables first, so a crash could leave them without a format.
+            is_old = not any("checksum" in str(definition) for definition in tables.values())
+            if is_old and not connection.execute("SELECT 1 FROM meta").fetchone():
+                return
+            raise DamagedError("the format record is missing")
+        if (text := found.decode(errors="replace")) not in readable:
             raise StoreError(
                 f"the {self._what} has an unsupported format",
-                seen=found,
+                seen=text,
                 limit=readable[-1],
                 remedy="Start the version of pubsub-cluster that wrote this data directory.",
             )
@@ -93,12 +133,76 @@ class SqliteFile:
         self._inode = os.stat(self.path).st_ino
 
     def connect(self) -> sqlite3.Connection:
-        """Return a connection of the calling thread."""
-        connection = sqlite3.connect(self.path, timeout=BUSY_TIMEOUT_S)
-        connection.execute("PRAGMA journal_mode = WAL")
-        connection.execute(f"PRAGMA synchronous = {self._durability.upper()}")
-        connection.execute(f"PRAGMA journal_size_limit = {WAL_SIZE_BYTES_KEPT}")
+        """Return a connection, for one thread at a time."""
+        connection = sqlite3.connect(self.path, timeout=BUSY_TIMEOUT_S, check_same_thread=False)
+        try:
+            for setting in (
+                "journal_mode = WAL",
+                f"synchronous = {self._durability.upper()}",
+                f"journal_size_limit = {WAL_SIZE_BYTES_KEPT}",
+                f"wal_autocheckpoint = {self.reserve.checkpoint_size_bytes // PAGE_SIZE_BYTES}",
+                "secure_delete = FAST",  # some builds overwrite deleted data, which takes as much room again
+            ):
+                connection.execute(f"PRAGMA {setting}")
+            table_definitions(connection)  # creates the -shm file, for which there may be no room later
+        except BaseException:
+            connection.close()
+            raise
         return connection
+
+    @contextlib.contextmanager
+    def writing(self, added_bytes: int | None, count: int = 1) -> Iterator[None]:
+        """Record the outcome of the block in `health`, as `count` writes; raises `StoreError`.
+
+        `added_bytes` is None for a write that adds no data, and therefore proves nothing by succeeding.
+        """
+        try:
+            with self.explained("written"):
+                self.check()
+                yield
+        except Exception as cause:  # even a defect must not end the commit thread
+            error = cause
+            if not isinstance(error, StoreError):
+                error = StoreError(f"the {self._what} could not be written", seen=repr(cause))
+            if added_bytes is not None:
+                self._probe_size_bytes = min(added_bytes, PROBE_SIZE_BYTES_MAX)
+            self._probe_at_s = time.monotonic() + RETRY_S
+            self.health.failed(error, count)
+            raise error from error.__cause__
+        if added_bytes is not None:
+            self.health.succeeded()
+
+    def is_failing(self) -> bool:
+        """Return whether writes are failing."""
+        return self.health.write_error is not None
+
+    def admit(self, connection: sqlite3.Connection, added_bytes: int) -> None:
+        """Within `writing`, refuse to add data for which the disk has no room beside the reserve."""
+        if self.reserve.lacking_bytes(added_bytes):
+            truncate_wal(connection)
+            self._require_room(added_bytes)
+
+    def check_room(self) -> None:
+        """Take the reserve, and record it in `health` if the disk is full."""
+        with contextlib.suppress(StoreError), self.writing(0, count=0):
+            self._require_room(0)
+
+    def _require_room(self, added_bytes: int) -> None:
+        if lacking_bytes := self.reserve.lacking_bytes(added_bytes):
+            raise sqlite3.OperationalError(f"the disk is full: {lacking_bytes:,} more bytes needed")
+
+    def is_probe_due(self) -> bool:
+        """Return whether writes are failing, and none has been tried for `RETRY_S`."""
+        return self.is_failing() and time.monotonic() >= self._probe_at_s
+
+    def probe(self, connection: sqlite3.Connection) -> None:
+        """Write and delete as much as the last failed write, so that recovery shows without traffic."""
+        with contextlib.suppress(StoreError), self.writing(self._probe_size_bytes, count=0):
+            self.admit(connection, self._probe_size_bytes)
+            with connection:
+                write_meta(connection, "probe", " " * self._probe_size_bytes)
+            with connection:
+                connection.execute("DELETE FROM meta WHERE key = 'probe'")
 
     def check(self) -> None:
         """Raise `StoreError` if the file was removed or replaced, since writes would be lost."""
@@ -118,9 +222,12 @@ class SqliteFile:
         """Turn SQLite's errors into `StoreError`."""
         try:
             yield
-        except sqlite3.Error as error:
-            remedy = "The write was not acknowledged. Free disk space or restore the file, then retry."
-            if verb == "opened":
+        except SQLITE_ERRORS as error:
+            if is_damage(error):
+                remedy = self._damage_remedy
+            elif verb == "written":
+                remedy = "The write was not acknowledged. Free disk space or restore the file, then retry."
+            else:
                 remedy = "Free disk space, or restore the file. Committed data was not modified."
             raise StoreError(
                 f"the {self._what} could not be {verb}",

@@ -23,6 +23,7 @@ from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, opened, put_in_pla
 from pubsub_cluster.tuner.messages import STATISTICS_FILE, STATISTICS_FORMAT, STATISTICS_KIND
 
 PREFIX = "statistics-"
+STATISTICS_PATTERN = f"{PREFIX}{'[0-9a-f]' * 32}.packed"
 COUNT_AGAIN = "pubsub-cluster pipeline statistics"
 
 
@@ -92,7 +93,7 @@ def copy_statistics(given: Path, data_dir: Path, schema_json: str) -> dict[str, 
 
 def remove_statistics(data_dir: Path, keep: str | None) -> None:
     """Remove all copies except `keep`; best effort."""
-    for path in data_dir.glob(f"{PREFIX}{'[0-9a-f]' * 32}.packed*"):
+    for path in data_dir.glob(f"{STATISTICS_PATTERN}*"):
         if path.name != keep:
             with contextlib.suppress(OSError):
                 path.unlink()

@@ -1,30 +1,70 @@
 """Persists the clock and commit watermarks across restarts.
 
-The file is one memory-mapped page. Each watermark is written to two words in turn and read as the smaller,
-which tolerates a torn write. The page survives process crashes, but a power loss can lose recent updates. The
-commit watermark is written *after* the commit, so it can lag but never lead: a change log that ends before it
-has lost data.
+The file is one memory-mapped page. Each watermark has two copies, written in turn and each followed by a
+check word, so one survives a torn write or a flipped bit. The page survives process crashes, but a power loss
+can lose recent updates. A commit watermark is written *after* the commit, so it can lag but never lead: a
+store that ends before it has lost data.
 """
 
 from __future__ import annotations
 
+import logging
 import mmap
 import os
+import struct
 from pathlib import Path
-
-import numpy as np
+from typing import NamedTuple
 
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.system.fault_points import fault_point
 
 MARKS_FILE = "marks"
 MARKS_SIZE_BYTES = 4_096
-MARKS_STAMP = int.from_bytes(b"PSCMARK\x01", "little")
-_CLOCK, _VERSION, _OUTBOX = 2, 4, 6  # words; the stamp is word 0
+MARKS_STAMP, STAMP_WITHOUT_CHECKS = b"PSCMARK\x02", b"PSCMARK\x01"
+_MARK = struct.Struct("<4q")  # value, check, value, check
+_CLOCK, _VERSION, _OUTBOX, _SCHEMA = _OFFSETS = (16, 48, 80, 112)  # in the order of `Marks`
+_OLD_MARKS = struct.Struct("<16x6q")  # clock, version and outbox commit, each twice
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class Marks(NamedTuple):
+    """The stored watermarks; 0 where one is unknown."""
+
+    clock_us: int = 0
+    version: int = 0
+    outbox_commit: int = 0
+    schema_writes: int = 0
+
+
+def read_marks(data_dir: Path) -> Marks:
+    """Return the watermarks without changing the file; raise `StoreError` if it is unusable."""
+    path = data_dir / MARKS_FILE
+    try:
+        page = path.read_bytes()
+    except FileNotFoundError:
+        return Marks()
+    except OSError as error:
+        raise _unusable(path, error) from error
+    if not any(page):  # a crash while it was created
+        return Marks()
+    stamp = page[: len(MARKS_STAMP)]
+    if stamp not in (MARKS_STAMP, STAMP_WITHOUT_CHECKS) or len(page) < MARKS_SIZE_BYTES:
+        raise _damaged(path, f"{len(page)} bytes that begin with {stamp!r}")
+    if stamp == STAMP_WITHOUT_CHECKS:
+        words = _OLD_MARKS.unpack_from(page)
+        return Marks(*map(min, words[::2], words[1::2]))
+    values = []
+    for name, offset in zip(Marks._fields, _OFFSETS, strict=True):
+        words = _MARK.unpack_from(page, offset)
+        copies = [value for value, check in (words[:2], words[2:]) if check == ~value]
+        if not copies:
+            raise _damaged(path, f"no intact copy of {name}")
+        values.append(min(copies))
+    return Marks(*values)
 
 
 class Watermarks:
-    """The watermarks of one data directory.
+    """Writes the watermarks of one data directory, creating or converting the file if needed.
 
     Parameters
     ----------
@@ -33,67 +73,70 @@ class Watermarks:
     Raises
     ------
     StoreError
-        The file has an unsupported format, or cannot be made.
+        The file is damaged, has an unsupported format, or cannot be made.
     """
 
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / MARKS_FILE
+        marks = read_marks(data_dir)
+        page = bytearray(MARKS_STAMP.ljust(MARKS_SIZE_BYTES, b"\0"))
+        for offset, value in zip(_OFFSETS, marks, strict=True):
+            _MARK.pack_into(page, offset, value, ~value, value, ~value)
         try:
-            descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            try:
-                if os.fstat(descriptor).st_size < MARKS_SIZE_BYTES:
-                    os.posix_fallocate(descriptor, 0, MARKS_SIZE_BYTES)  # a full disk shows here, not later
-                mapped = mmap.mmap(descriptor, MARKS_SIZE_BYTES)
-            finally:
-                os.close(descriptor)
+            existed = self.path.exists()
+            with open(os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "r+b") as file:
+                stored = file.read()
+                if existed and not any(stored):
+                    log.warning("%s is empty: this start cannot check for lost commits", self.path)
+                if stored != page:  # all marks are in one disk sector, so this write is atomic
+                    file.seek(0)
+                    file.write(page)
+                    file.flush()
+                    os.fsync(file.fileno())
+                self._words = memoryview(mmap.mmap(file.fileno(), MARKS_SIZE_BYTES)).cast("q")
         except OSError as error:
-            raise StoreError(
-                "the watermark file cannot be used",
-                seen=f"{error} ({self.path})",
-                remedy="Free some disk space, or make the data directory writable.",
-            ) from error
-        self._words = np.frombuffer(mapped, np.int64)
-        if not self._words[0]:
-            self._words[0] = MARKS_STAMP
-        elif self._words[0] != MARKS_STAMP:
-            raise StoreError(
-                "the watermark file is damaged or from another version",
-                seen=hex(int(self._words[0])),
-                limit=hex(MARKS_STAMP),
-                remedy=f"Remove {self.path} to start without checking for a clock rollback or a truncated "
-                "change log.",
-            )
+            raise _unusable(self.path, error) from error
 
     @property
     def clock_us(self) -> int:
         """The latest time of acceptance of a batch, microseconds since the epoch; 0: none yet."""
-        return self._get(_CLOCK)
+        return self._words[_CLOCK // 8]
 
     @clock_us.setter
     def clock_us(self, value: int) -> None:
-        self._words[_CLOCK] = value
-        self._words[_CLOCK + 1] = value
-
-    @property
-    def version(self) -> int:
-        """The last change that is known to be durable."""
-        return self._get(_VERSION)
+        self._set(_CLOCK, value)
 
     @fault_point("marks.write")
     def committed(self, version: int) -> None:
         """Record the last durable version; call from one thread only."""
-        self._words[_VERSION] = version
-        self._words[_VERSION + 1] = version
+        self._set(_VERSION, version)
 
-    @property
-    def outbox_commit(self) -> int:
-        """The number of the outbox's last durable commit; 0 if unknown, as in release 0.1.0."""
-        return self._get(_OUTBOX)
+    def outbox_committed(self, commit: int) -> None:
+        """Record the number of the outbox's last durable commit."""
+        self._set(_OUTBOX, commit)
 
-    @outbox_commit.setter
-    def outbox_commit(self, value: int) -> None:
-        self._words[_OUTBOX] = value
-        self._words[_OUTBOX + 1] = value
+    def schema_committed(self, writes: int) -> None:
+        """Record how often the schema has been stored."""
+        self._set(_SCHEMA, writes)
 
-    def _get(self, word: int) -> int:
-        return int(min(self._words[word], self._words[word + 1]))
+    def _set(self, offset: int, value: int) -> None:
+        words, first = self._words, offset // 8
+        words[first], words[first + 1] = value, ~value
+        words[first + 2], words[first + 3] = value, ~value
+
+
+def _damaged(path: Path, seen: str) -> StoreError:
+    return StoreError(
+        "the watermark file is damaged or from another version",
+        seen=seen,
+        limit=f"{MARKS_SIZE_BYTES} bytes that begin with {MARKS_STAMP!r}",
+        remedy=f"Remove {path} to start without checking for a clock rollback or a truncated change log.",
+    )
+
+
+def _unusable(path: Path, error: OSError) -> StoreError:
+    return StoreError(
+        "the watermark file cannot be used",
+        seen=f"{error.strerror} ({path})",
+        remedy="Free some disk space, or make the data directory writable.",
+    )

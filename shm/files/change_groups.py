@@ -5,7 +5,6 @@ A group is a row of the change log, or a column of a packed file in a backup or 
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -57,8 +56,8 @@ NO_CHANGES = encode_changes([])
 _decode = msgspec.msgpack.Decoder(list[Change]).decode
 
 
-def decode_changes(body: bytes, crc: int | None, path: Path) -> list[Change]:
-    """Decode a group of changes; `crc` is None in older logs.
+def decode_changes(body: bytes, path: Path) -> list[Change]:
+    """Decode a group of changes.
 
     Raises
     ------
@@ -66,8 +65,6 @@ def decode_changes(body: bytes, crc: int | None, path: Path) -> list[Change]:
         The group is damaged.
     """
     try:
-        if crc is not None and zlib.crc32(body) != crc:
-            raise ValueError(f"CRC-32 {zlib.crc32(body)}, expected {crc}")
         return _decode(body)
     except (ValueError, msgspec.MsgspecError) as error:
         raise StoreError(
@@ -87,4 +84,4 @@ def read_groups(file: PackedFile) -> Iterator[tuple[bytes, list[Change]]]:
     """Yield the groups of a packed file, as bytes and as changes; raises `StoreError`."""
     for number in range(sum(name.startswith(_GROUP) for name in file.names())):
         body = file.column(f"{_GROUP}{number}").tobytes()
-        yield body, decode_changes(body, None, file.path)
+        yield body, decode_changes(body, file.path)

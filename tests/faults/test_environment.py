@@ -21,9 +21,10 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
-from pubsub_cluster.language.errors import CallerError, PubSubError, StartError, StoreError
+from pubsub_cluster.language.errors import CallerError, PubSubError, StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from tests.support.clusters import wait_until
 
 ROOT = Path(__file__).parent.parent.parent
 DISK_SIZE_BYTES = 3 << 20
@@ -45,9 +46,9 @@ def small_disk(tmp_data_dir: Path) -> Iterator[Path]:
         subprocess.run(["umount", "--lazy", str(disk)], check=True)
 
 
-def fill(disk: Path) -> Path:
+def fill(disk: Path, name: str = "filler") -> Path:
     """Take all that is free on a disk; return the file that does."""
-    filler = disk / "filler"
+    filler = disk / name
     with filler.open("wb", buffering=0) as file:
         try:
             while True:
@@ -92,14 +93,41 @@ def test_a_full_disk_refuses_changes_and_nothing_else(small_disk: Path) -> None:
         assert matched(client, 5_001) == good
         cluster.kill()
         filler = fill(small_disk)
-        try:
-            cluster.start()  # reading what is there takes no room: it may work, or be refused
-        except (StartError, StoreError) as error:
-            assert error.remedy
-        filler.unlink()
-        if cluster._process is None:
-            cluster.start()
+        cluster.start()
         assert matched(client, 5_001) == good
+        assert client.status()["durable"]["write_error"] == "the change log could not be written"
+        filler.unlink()
+        wait_until(lambda: client.status()["durable"]["write_error"] is None, "the error clears")
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(500)
+@pytest.mark.parametrize(("way", "size_bytes"), [("acknowledge", 30_000), ("forget", 3_000)])
+def test_a_volume_that_the_outbox_filled_can_be_freed(small_disk: Path, way: str, size_bytes: int) -> None:
+    events = [{"x": 1, "text": "y" * size_bytes}]
+    with Cluster(small_disk / "data", pin=False) as cluster, cluster.client(timeout_s=200.0) as client:
+        client.subscribe("x = 1", owner="ann")
+        client.listen("ann", durable="a").close()
+        with pytest.raises(StoreError, match="full"):
+            for _ in range(10_000):
+                client.publish(events)
+        fill(small_disk)
+        cluster.stop()
+        fill(small_disk, "more")
+        cluster.start()
+        fill(small_disk, "the rest")
+        status = client.status()["durable_receivers"]
+        assert status["write_error"] and status["waiting"] > 20
+        assert client.describe_many([next(iter(client.subscriptions())).id], expressions=True)[0]["expr"]
+        if way == "forget":
+            assert client.forget("ann", "a")
+        else:
+            with client.listen("ann", durable="a", timeout_s=60.0) as inbox:
+                assert not any(next(inbox).dropped for _ in range(status["waiting"]))
+        for part in ("durable_receivers", "durable"):
+            wait_until(lambda part=part: client.status()[part]["write_error"] is None, "the error clears")
+        client.subscribe("x = 1", owner="ann")
+        assert client.publish(events).match_count == 2
 
 
 @pytest.mark.cluster

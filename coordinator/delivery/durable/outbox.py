@@ -11,7 +11,7 @@ back; only then are sequence numbers reused.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -69,6 +69,26 @@ class StoredShare(NamedTuple):
     size_bytes: int
 
 
+class RecordHeader(NamedTuple):
+    """What a start needs to know of a stored record.
+
+    Attributes
+    ----------
+    size_bytes, body_crc : int
+        Of the body.
+    fingerprint : int or None
+        Of the batch's content; None if an earlier release stored the record.
+    """
+
+    number: int
+    publisher: str
+    batch_id: str
+    size_bytes: int
+    shares: list[StoredShare]
+    fingerprint: int | None
+    body_crc: int
+
+
 class Staged(NamedTuple):
     """An uncommitted record and its shares."""
 
@@ -98,62 +118,85 @@ class Outbox:
     Parameters
     ----------
     bounds : OutboxQuotas
+
+    Attributes
+    ----------
+    dropped : Counter of str
+        Notifications dropped so far by tenant, including those of forgotten receivers.
     """
 
     def __init__(self, bounds: OutboxQuotas) -> None:
         self._bounds = bounds
         self.receivers = Receivers()
         self._records: dict[int, Record] = {}  # the oldest first
-        self._known: dict[tuple[str, str], dict[int, set[int]]] = {}
+        self._known: dict[tuple[str, str, int | None], dict[int, set[int]]] = {}
         self._moved: set[Receiver] = set()
         self._finished: list[int] = []
         self._next_record = self._next_receiver = 1
         self.size_bytes = self.share_count = 0
+        self.dropped: Counter[str] = Counter()
 
     # ---- the start -----------------------------------------------------------------------------
 
     def restore(
         self,
-        receivers: Iterable[StoredReceiver],
-        records: Iterable[tuple[int, str, str, int, list[StoredShare]]],
+        receivers: Sequence[StoredReceiver],
+        records: Iterable[RecordHeader],
         last_receiver: int,
+        forgotten_dropped: Mapping[str, int] | None = None,
     ) -> None:
-        """Load the stored state.
+        """Load the stored state. Sequences that no record holds count as dropped.
 
         Parameters
         ----------
-        receivers : iterable of StoredReceiver
-        records : iterable
-            ``(number, publisher, batch id, size in bytes, shares)``, numbers ascending.
+        receivers : sequence of StoredReceiver
+        records : iterable of RecordHeader
+            Numbers ascending.
         last_receiver : int
             The largest number that a receiver has ever had.
+        forgotten_dropped : mapping of str to int, optional
+            By tenant, the dropped notifications of forgotten receivers.
         """
-        for stored in receivers:
-            number, owner, name, acked, head, dropped = stored
+        self.dropped.update(forgotten_dropped)
+        ends: dict[Receiver, int] = {}
+        for number, owner, name, acked, head, dropped, last in receivers:
             receiver = Receiver(number, owner, name, acked, head, head - 1, head, dropped, is_open=True)
             self.receivers.enter(receiver)
-        recent: deque[tuple[str, str, list[StoredShare]]] = deque()
+            self.dropped[tenant_of(owner)] += dropped
+            ends[receiver] = last
+        recent: deque[RecordHeader] = deque()
         recent_count = 0
-        for number, publisher, batch_id, size_bytes, shares in records:
-            record = self._records[number] = Record(number, size_bytes, is_committed=True)
-            self.size_bytes += size_bytes
-            for share in shares:
+        for header in records:
+            record = self._records[header.number] = Record(
+                header.number, header.size_bytes, is_committed=True
+            )
+            self.size_bytes += header.size_bytes
+            for share in header.shares:
                 self._take_over(record, share)
-            recent.append((publisher, batch_id, shares))
-            recent_count += sum(len(share.event_idxs) for share in shares)
+            recent.append(header)
+            recent_count += sum(len(share.event_idxs) for share in header.shares)
             while recent_count > KNOWN_EVENTS_MAX:
-                recent_count -= sum(len(share.event_idxs) for share in recent.popleft()[2])
-            self._next_record = number + 1
+                recent_count -= sum(len(share.event_idxs) for share in recent.popleft().shares)
+            self._next_record = header.number + 1
             if not record.open_count:
                 self._finish(record)
-        for publisher, batch_id, shares in recent:
-            known = self._known.setdefault((publisher, batch_id), {})
-            for share in shares:
+        for header in recent:
+            known = self._known.setdefault((header.publisher, header.batch_id, header.fingerprint), {})
+            for share in header.shares:
                 known.setdefault(share.receiver, set()).update(share.event_idxs)
         self._next_receiver = last_receiver + 1
-        for receiver in self.receivers:
+        for receiver, last in ends.items():
+            self._fill_gap(receiver, last)
             self._keep_within_bounds(receiver)
         self._keep_all_within_bounds()
+
+    def _fill_gap(self, receiver: Receiver, last: int) -> None:
+        """Extend a queue to `last` with a lost record, so that it stays contiguous."""
+        if last >= receiver.next:
+            share = Share(Record(0, 0, is_committed=True, is_lost=True), receiver, receiver.next, last, 0)
+            self._add(share)
+            receiver.kept = last
+            self._count_unreadable(share)
 
     def _take_over(self, record: Record, stored: StoredShare) -> None:
         receiver = self.receivers.get(stored.receiver)
@@ -165,6 +208,7 @@ class Outbox:
             refused = receiver.queue.pop()
             receiver.size_bytes -= refused.size_bytes
             self._close(refused)
+        self._fill_gap(receiver, stored.first - 1)
         self._add(Share(record, receiver, stored.first, last, stored.size_bytes))
         receiver.kept = last
         receiver.size_bytes += stored.size_bytes
@@ -211,6 +255,7 @@ class Outbox:
         self,
         publisher: str,
         batch_id: str,
+        fingerprint: int,
         events_by_owner: Mapping[str, Sequence[tuple[int, int]]],
         size_bytes: int,
     ) -> Staged | None:
@@ -219,6 +264,8 @@ class Outbox:
         Parameters
         ----------
         publisher, batch_id : str
+        fingerprint : int
+            Of the batch's content. Other content under a used batch id is a new publication.
         events_by_owner : mapping of str to sequence of (int, int)
             By owner: index of each event, ascending, and about how many bytes it takes.
         size_bytes : int
@@ -229,7 +276,7 @@ class Outbox:
         Staged or None
             None if there is nothing new, as when a publication is retried after a restart.
         """
-        known = self._known.get((publisher, batch_id), {})
+        known = self._known.get((publisher, batch_id, fingerprint), {})
         record = Record(self._next_record, size_bytes)
         stored: list[StoredShare] = []
         for owner, events in events_by_owner.items():
@@ -319,12 +366,14 @@ class Outbox:
             size_bytes -= record.size_bytes
             if not record.is_committed or (found and size_bytes < 0):
                 break
-            found.append(record.number)
+            if not record.is_lost:
+                found.append(record.number)
         return found
 
     def pushed(self, push: Push, count: int) -> None:
         """Mark `count` notifications as in flight."""
         push.receiver.pushed += count
+        self._moved.add(push.receiver)  # for `StoredReceiver.last`
 
     def acknowledge(self, number: int, sequence: int) -> Receiver | None:
         """Acknowledge up to `sequence`; return the receiver, or None if it was removed.
@@ -359,18 +408,36 @@ class Outbox:
         for share in list(record.shares):
             receiver = share.receiver
             if receiver in self.receivers and receiver.head <= share.last:
-                receiver.dropped += share.last - max(share.first, receiver.head) + 1
-                self._moved.add(receiver)
-                self._advance(receiver, receiver.head)
+                self._count_unreadable(share)
         return len(record.shares)
 
-    def settled(self) -> Settled | None:
-        """Return a checkpoint of the progress since the last call, or None."""
+    def _count_unreadable(self, share: Share) -> None:
+        receiver = share.receiver
+        count = share.last - max(share.first, receiver.head) + 1
+        receiver.unreadable_count += count
+        self._count_dropped(receiver, count)
+        self._advance(receiver, receiver.head)
+
+    def _count_dropped(self, receiver: Receiver, count: int) -> None:
+        receiver.dropped += count
+        self.dropped[tenant_of(receiver.owner)] += count
+        self._moved.add(receiver)
+
+    def settled(self, is_final: bool = False) -> Settled | None:
+        """Return a checkpoint of the progress since the last call, or None.
+
+        A final one also has the end of every queue.
+        """
+        if is_final:
+            self._moved.update(receiver for receiver in self.receivers if receiver.queue)
         if not self._moved and not self._finished:
             return None
         moved, self._moved = self._moved, set()
         finished, self._finished = self._finished, []
-        rows = [StoredReceiver(r.number, r.owner, r.name, r.acked, r.head, r.dropped) for r in moved]
+        rows = [
+            StoredReceiver(r.number, r.owner, r.name, r.acked, r.head, r.dropped - r.unreadable_count, r.kept)
+            for r in moved
+        ]
         return Settled(rows, finished)
 
     def settle_again(self, settled: Settled) -> None:
@@ -414,15 +481,18 @@ class Outbox:
         return min(firsts, key=lambda record: record.number, default=None)
 
     def _give_up(self, receiver: Receiver, head: int) -> None:
-        receiver.dropped += head - receiver.head
-        self._moved.add(receiver)
+        before = receiver.head + receiver.unreadable_count
         self._advance(receiver, head)
+        # Unreadable notifications are counted already.
+        self._count_dropped(receiver, receiver.head + receiver.unreadable_count - before)
 
     def _advance(self, receiver: Receiver, head: int) -> None:
-        receiver.head = max(receiver.head, head)
+        before, receiver.head = receiver.head, max(receiver.head, head)
         queue = receiver.queue
         while queue and (queue[0].last < receiver.head or queue[0].record.is_lost):
             share = queue.popleft()
+            if share.record.is_lost:
+                receiver.unreadable_count -= share.last - max(share.first, before) + 1
             receiver.head = max(receiver.head, share.last + 1)
             receiver.cursor = max(0, receiver.cursor - 1)
             receiver.size_bytes -= share.size_bytes

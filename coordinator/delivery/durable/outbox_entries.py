@@ -1,16 +1,14 @@
-"""The stored format of an outbox record. Each event is stored once for all its receivers."""
+"""The body of an outbox record. Each event is stored once for all its receivers."""
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 import orjson
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import StoredShare
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.coordinator.delivery.durable.outbox import RecordHeader
 
 MATCH_SIZE_BYTES = 32
 
@@ -46,34 +44,17 @@ class Body(msgspec.Struct, array_like=True):
         return found
 
 
-class StoredRecord(NamedTuple):
-    """A record as it is stored."""
-
-    number: int
-    publisher: str
-    batch_id: str
-    shares: bytes
-    body: bytes
-
-    @property
-    def crc(self) -> int:
-        """CRC-32 of the body."""
-        return zlib.crc32(self.body)
-
-
 encode_body = msgspec.msgpack.Encoder().encode
-encode_shares = msgspec.msgpack.Encoder().encode
-decode_shares = msgspec.msgpack.Decoder(list[StoredShare]).decode
-_decode_body = msgspec.msgpack.Decoder(Body).decode
+decode_body = msgspec.msgpack.Decoder(Body).decode
 
 
 class OpenRecord:
     """A decoded record, from which pushes are built."""
 
-    def __init__(self, publisher: str, batch_id: str, shares: list[StoredShare], body: Body) -> None:
-        self.publisher = publisher
-        self.batch_id = batch_id
-        self._shares = {share.receiver: share for share in shares}
+    def __init__(self, header: RecordHeader, body: Body) -> None:
+        self.publisher = header.publisher
+        self.batch_id = header.batch_id
+        self._shares = {share.receiver: share for share in header.shares}
         self._body = body
         self._entries: dict[str, dict[int, Entry]] = {}
         self.size_bytes = sum(len(event) for _, event in body.events) + sum(
@@ -110,23 +91,3 @@ class OpenRecord:
             entries = self._body.parts[owner]
             known = self._entries[owner] = {self._body.events[entry.place][0]: entry for entry in entries}
         return known
-
-
-def open_record(publisher: str, batch_id: str, shares: bytes, body: bytes, crc: int) -> OpenRecord:
-    """Verify and decode a stored record.
-
-    Raises
-    ------
-    StoreError
-        The record is damaged.
-    """
-    try:
-        if zlib.crc32(body) != crc:
-            raise ValueError(f"CRC-32 {zlib.crc32(body)}, expected {crc}")
-        return OpenRecord(publisher, batch_id, decode_shares(shares), _decode_body(body))
-    except (ValueError, msgspec.MsgspecError) as error:
-        raise StoreError(
-            "a record for durable receivers cannot be read",
-            seen=str(error),
-            remedy="The outbox file is damaged; the notifications in this record are lost.",
-        ) from error

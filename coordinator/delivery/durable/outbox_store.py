@@ -1,76 +1,58 @@
 """SQLite storage for durable receivers and their unacknowledged records.
 
 One thread does all I/O, with group commit (`coordinator.storage.commit_thread`). A record and all its shares
-form one row, because every statement costs a wait for the GIL. The shares column precedes the body so that
-start-up does not read bodies.
+form one row, because every statement costs a wait for the GIL.
 
 After a failed write, later records also fail until `resume`, since their sequence numbers depend on it. Reads
-continue, and the caller retries failed checkpoints (`Settled`).
+continue, and the caller retries failed checkpoints (`Settled`). Deletions succeed even on a full disk, where
+they borrow the reserve (`coordinator.storage.reserve`).
 
-Free pages beyond `FREE_PAGES_KEPT` are released in steps of a few milliseconds (`Shrink`). This needs
-incremental auto-vacuum; a file without it is converted when it is opened with no records.
+Free pages beyond `FREE_PAGES_KEPT` are released in steps of a few milliseconds (`Shrink`); all of them when
+the disk is nearly full. This needs incremental auto-vacuum; a file without it is converted when it is opened
+with no records.
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 import logging
 import sqlite3
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
-import msgspec
-
-from pubsub_cluster.coordinator.delivery.durable.outbox import Settled, StoredShare
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import (
-    OpenRecord,
-    StoredRecord,
-    decode_shares,
-    open_record,
-)
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.outbox import RecordHeader, Settled
+from pubsub_cluster.coordinator.delivery.durable.outbox_entries import OpenRecord, decode_body
+from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.receivers import StoredReceiver
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
-from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    SQLITE_ERRORS,
+    DamagedError,
+    check_structure,
+    read_state,
+    truncate_wal,
+    write_state,
+)
+from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.system.fault_points import fault_point
 
 OUTBOX_FILE = "outbox.sqlite"
-OUTBOX_FORMAT = "1"
 QUEUED_JOBS_MAX = 8_192
 FREE_PAGES_KEPT, PAGES_PER_SHRINK = 4_096, 256
-"""Pages have 4 KiB."""
+URGENT_SHRINKS_MAX = 64  # in a row, before other jobs get their turn
+STEPS_PER_RESERVE = 16  # deleting a record or moving a page writes a few pages, which must fit in the reserve
+DAMAGE_REMEDY = (
+    f"The file is damaged. Put back a copy of the data directory, or move {OUTBOX_FILE}* away, which "
+    "discards all durable receivers and their notifications."
+)
 _INCREMENTAL = 2
 log = logging.getLogger("pubsub_cluster.coordinator")
-_TABLES = """
-CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS receivers (
-    receiver INTEGER PRIMARY KEY AUTOINCREMENT,
-    owner TEXT NOT NULL,
-    name TEXT NOT NULL,
-    acked INTEGER NOT NULL,
-    head INTEGER NOT NULL,
-    dropped INTEGER NOT NULL,
-    UNIQUE (owner, name)
-);
-CREATE TABLE IF NOT EXISTS records (
-    record INTEGER PRIMARY KEY,
-    publisher TEXT NOT NULL,
-    batch_id TEXT NOT NULL,
-    crc INTEGER NOT NULL,
-    shares BLOB NOT NULL,
-    body BLOB NOT NULL
-);
-"""
-_KEEP = "INSERT INTO records (record, publisher, batch_id, crc, shares, body) VALUES (?, ?, ?, ?, ?, ?)"
-_MAKE = "INSERT INTO receivers VALUES (?, ?, ?, ?, ?, ?)"
-_MOVE = "UPDATE receivers SET acked = ?, head = ?, dropped = ? WHERE receiver = ?"
-_REMOVE, _FINISH = "DELETE FROM receivers WHERE receiver = ?", "DELETE FROM records WHERE record = ?"
-_LIST = "SELECT record, publisher, batch_id, length(body), shares FROM records ORDER BY record"
-_READ = "SELECT publisher, batch_id, shares, body, crc FROM records WHERE record = ?"
-_COMMIT = "SELECT value FROM meta WHERE key = 'commit'"
-_LAST = "SELECT seq FROM sqlite_sequence WHERE name = 'receivers'"
 
 
 class AddReceiver(NamedTuple):
@@ -80,9 +62,11 @@ class AddReceiver(NamedTuple):
 
 
 class RemoveReceiver(NamedTuple):
-    """Delete a receiver."""
+    """Delete a receiver, and keep the count of its dropped notifications with its tenant."""
 
     receiver: int
+    tenant: str
+    dropped: int
 
 
 class ReadRecords(NamedTuple):
@@ -95,7 +79,9 @@ class Shrink(NamedTuple):
     """Return some free pages to the file system."""
 
 
-Job: TypeAlias = StoredRecord | AddReceiver | RemoveReceiver | Settled | ReadRecords | Shrink
+Addition: TypeAlias = StoredRecord | AddReceiver
+Deletion: TypeAlias = RemoveReceiver | Settled
+Job: TypeAlias = Addition | Deletion | ReadRecords | Shrink
 
 
 class JobResult(NamedTuple):
@@ -114,20 +100,21 @@ class JobResult(NamedTuple):
 
 def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
     """Return the outbox's file, unchanged; raise `StoreError` if it has another format or lost commits."""
-    file = SqliteFile(data_dir / OUTBOX_FILE, durability, "outbox of durable receivers")
-    file.check_format([OUTBOX_FORMAT])
-    if file.path.exists() and (data_dir / MARKS_FILE).exists():
-        marks, last = Watermarks(data_dir), int(file.peek(_COMMIT) or 0)
-        if last < marks.outbox_commit:
-            file.report_loss(
-                StoreError(
-                    "the outbox of durable receivers ends before its last commit",
-                    seen=f"commit {last} ({file.path})",
-                    limit=f"commit {marks.outbox_commit}",
-                    remedy=f"Put back {file.path}-wal. To continue without the missing receivers and "
-                    f"notifications, remove {marks.path}.",
-                )
+    file = SqliteFile(data_dir / OUTBOX_FILE, durability, "outbox of durable receivers", DAMAGE_REMEDY)
+    expected = read_marks(data_dir).outbox_commit  # first: a running cluster moves it on
+    with file.peeking() as connection:
+        file.check_format(connection, outbox_format.READABLE_FORMATS)
+        last = outbox_format.last_commit(connection)
+    if file.path.exists() and last < expected:
+        file.report_loss(
+            StoreError(
+                "the outbox of durable receivers ends before its last commit",
+                seen=f"commit {last} ({file.path})",
+                limit=f"commit {expected}",
+                remedy=f"Put back {file.path}-wal. To continue without the missing receivers and "
+                f"notifications, remove {data_dir / MARKS_FILE}.",
             )
+        )
     return file
 
 
@@ -145,7 +132,10 @@ class OutboxStore:
     Attributes
     ----------
     free_pages : int
-        Releasable pages after the last write.
+        Releasable pages after the last deletion.
+    state : OutboxState
+        As of the last commit.
+    health : StoreHealth
 
     Raises
     ------
@@ -156,29 +146,37 @@ class OutboxStore:
     def __init__(self, data_dir: Path, durability: str, after_crash: bool = False) -> None:
         self.path = data_dir / OUTBOX_FILE
         self._file = check_outbox(data_dir, durability)
+        self.health = self._file.health
+        self._warn_of_missing_files(read_marks(data_dir).outbox_commit, after_crash)
         self._marks = Watermarks(data_dir)
-        self._warn_of_missing_files(after_crash)
-        self._connection: sqlite3.Connection | None = None  # owned by the commit thread
+        self._connection: sqlite3.Connection | None = None  # owned by the commit thread once that runs
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         self.free_pages = 0
-        with self._file.explained("opened"), contextlib.closing(self._connect()) as connection:
-            connection.executescript(_TABLES)
-            with connection:
-                connection.execute("INSERT OR IGNORE INTO meta VALUES ('format', ?)", (OUTBOX_FORMAT,))
-                connection.execute("INSERT OR IGNORE INTO meta VALUES ('commit', 1)")
-            self._marks.outbox_commit = int(connection.execute(_COMMIT).fetchone()[0])
-            _let_it_shrink(connection)
+        if not self.path.exists():
+            self._marks.outbox_committed(0)
+        with self._file.explained("opened"), contextlib.ExitStack() as on_failure:
+            # It stays open: on a full disk there is room to open it only until the reserve is taken back.
+            connection = self._own_connection()
+            on_failure.callback(connection.close)
+            outbox_format.prepare(connection)
+            self.state = read_state(connection, OutboxState)
+            self._marks.outbox_committed(self.state.commit)
+            if not self.state.record_count:
+                _let_it_shrink(connection)
+            on_failure.pop_all()
         self._file.opened()
         self._thread: CommitThread[Job, JobResult] = CommitThread(
-            "records for durable receivers", QUEUED_JOBS_MAX, self._do, self._disconnect
+            "records for durable receivers",
+            QUEUED_JOBS_MAX,
+            self._do,
+            self._file.is_failing,
         )
 
-    def _warn_of_missing_files(self, after_crash: bool) -> None:
+    def _warn_of_missing_files(self, last_commit: int, after_crash: bool) -> None:
         if not self.path.exists():
-            if self._marks.outbox_commit:
+            if last_commit:
                 log.warning("%s is missing: any durable receivers and their queues are lost", self.path)
-            self._marks.outbox_commit = 0
-        elif after_crash and not self._marks.outbox_commit and not self._file.has_wal():
+        elif after_crash and not last_commit and not self._file.has_wal():
             # Without a watermark, a lost WAL looks like an outbox that the last run never used.
             log.warning(
                 "the last run crashed and %s-wal is missing: if it had durable receivers, they or their "
@@ -191,33 +189,48 @@ class OutboxStore:
         """Readable when jobs have been reported; -1 once closed."""
         return self._thread.wake_fd
 
-    def receivers(self) -> tuple[list[StoredReceiver], int]:
-        """Return all receivers and the largest number that one has ever had."""
-        with self._file.explained("read"), contextlib.closing(self._connect()) as connection:
-            rows = connection.execute("SELECT * FROM receivers ORDER BY receiver")
-            found = [StoredReceiver(*row) for row in rows]
-            (last,) = connection.execute(_LAST).fetchone() or (0,)
-            return found, int(last)
+    def receivers(self) -> list[StoredReceiver]:
+        """Return all receivers; raise `StoreError` if any is damaged or missing."""
+        with self._file.explained("read"):
+            return outbox_format.read_receivers(self._own_connection(), self.state)
 
-    def records(self) -> Iterator[tuple[int, str, str, int, list[StoredShare]]]:
-        """Yield the records for `Outbox.restore`, oldest first."""
-        with self._file.explained("read"), contextlib.closing(self._connect()) as connection:
-            for number, publisher, batch_id, size_bytes, shares in connection.execute(_LIST):
-                yield number, publisher, batch_id, size_bytes, self._shares(number, shares)
+    def records(self) -> Iterator[RecordHeader]:
+        """Yield the intact headers, oldest first; then count and discard the other records.
 
-    def _shares(self, number: int, shares: bytes) -> list[StoredShare]:
+        Raises
+        ------
+        StoreError
+            The file is too damaged to be written safely.
+        """
+        intact_count, damaged = 0, []
+        with self._file.explained("read"):
+            connection = self._own_connection()
+            for number, header in outbox_format.scan_headers(connection):
+                if header is None:
+                    damaged.append(number)
+                else:
+                    intact_count += 1
+                    yield header
+            if damaged or intact_count != self.state.record_count:
+                self._discard(connection, damaged, intact_count)
+
+    def _discard(self, connection: sqlite3.Connection, damaged: list[int], intact_count: int) -> None:
+        lost_count = max(len(damaged), abs(self.state.record_count - intact_count))
         try:
-            return decode_shares(shares)
-        except msgspec.MsgspecError as error:
-            raise StoreError(
-                "the outbox of durable receivers is damaged",
-                seen=f"record {number}: {error} ({self.path})",
-                remedy="Move the file away to start without it. This discards all durable receivers and "
-                "their notifications.",
-            ) from None
+            check_structure(connection)
+        except DamagedError as error:
+            counted = f"{lost_count} of {self.state.record_count} records are damaged or missing"
+            raise DamagedError(f"{counted}; {error}") from None
+        self.health.damaged_records += lost_count
+        self.health.tick(time.monotonic())
+        self.state.record_count = intact_count
+        with connection:
+            outbox_format.delete_rows(connection, "records", damaged)
+            write_state(connection, self.state)
 
     def start(self) -> None:
         """Start the thread."""
+        self._file.check_room()
         self._thread.start()
 
     def put(self, job: Job) -> None:
@@ -235,45 +248,88 @@ class OutboxStore:
     def close(self) -> None:
         """Drain the queue and stop the thread; `poll` still returns the last results."""
         self._thread.close()
+        if self._connection is not None:
+            self._connection.close()
 
     def _connect(self) -> sqlite3.Connection:
         return self._file.connect()
 
     def _do(self, jobs: list[Job]) -> list[JobResult]:
-        writes = [job for job in jobs if not isinstance(job, ReadRecords | Shrink)]
-        records = [job for job in writes if isinstance(job, StoredRecord)] if self._failure is None else []
-        others = [job for job in writes if not isinstance(job, StoredRecord)]
-        error: StoreError | None = None
-        if records or others:
+        records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
+        additions: list[Addition] = [*records, *(job for job in jobs if isinstance(job, AddReceiver))]
+        deletions = [job for job in jobs if isinstance(job, RemoveReceiver | Settled)]
+        add_error = delete_error = None
+        if additions:
+            size_bytes = sum(len(record.body) for record in records)
             try:
-                with self._file.explained("written"):
-                    self._file.check()
-                    commit = self._marks.outbox_commit + 1
-                    _write(self._own_connection(), records, others, commit)
-                self._marks.outbox_commit = commit
-            except StoreError as refused:
-                error = refused
-            except Exception as defect:  # fail the jobs but keep the thread alive
-                error = StoreError("the outbox of durable receivers could not be written", seen=repr(defect))
-        if records and error is not None:
-            self._failure = error
-        if error is None:
-            self._look_at_pages(any(isinstance(job, Shrink) for job in jobs))
-        return self._reports(jobs, error)
+                with self._file.writing(size_bytes):
+                    self._file.admit(self._own_connection(), size_bytes)
+                    self._commit([*additions, *deletions])
+            except StoreError as error:
+                add_error = error
+                self._failure = error if records else self._failure
+        if deletions and (add_error is not None or not additions):
+            try:
+                with self._file.writing(None):
+                    self._delete(deletions)
+            except StoreError as error:
+                delete_error = error
+        is_shrinking, is_probing = any(isinstance(job, Shrink) for job in jobs), self._file.is_probe_due()
+        if deletions or is_shrinking or is_probing:
+            self._release_pages(is_shrinking)
+        if is_probing and self._connection is not None:
+            self._file.probe(self._connection)
+        return self._reports(jobs, add_error, delete_error)
 
-    def _look_at_pages(self, is_shrinking: bool) -> None:
-        """Optionally release free pages, then count the rest; best effort."""
+    def _commit(self, jobs: Sequence[Addition | Deletion]) -> None:
+        self.state = _write(self._own_connection(), jobs, self.state)
+        self._marks.outbox_committed(self.state.commit)
+
+    def _delete(self, jobs: list[Deletion]) -> None:
+        """Commit deletions; on a full disk, in steps that fit in the reserve."""
         try:
-            connection = self._own_connection()
-            if is_shrinking:  # as a script: `execute` takes the first step only, which is one page
-                connection.executescript(f"PRAGMA incremental_vacuum({PAGES_PER_SHRINK})")
-            self.free_pages = _free_pages(connection)
-        except sqlite3.Error as failure:
-            log.warning("cannot shrink the outbox of durable receivers: %s", failure)
+            self._commit(jobs)
+        except sqlite3.OperationalError:
+            finished = [number for job in jobs if isinstance(job, Settled) for number in job.finished]
+            with self._using_reserve() as step:
+                # Receivers first: a record must not vanish from a queue that still holds it.
+                self._commit([job._replace(finished=[]) if isinstance(job, Settled) else job for job in jobs])
+                for first in range(0, len(finished), step):
+                    self._commit([Settled([], finished[first : first + step])])
+
+    @contextlib.contextmanager
+    def _using_reserve(self) -> Iterator[int]:
+        """Lend the reserve to the block; yield the records or pages that one transaction may handle."""
+        connection, reserve = self._own_connection(), self._file.reserve
+        with reserve.released():
+            truncate_wal(connection)
+            try:
+                yield max(1, reserve.size_bytes // PAGE_SIZE_BYTES // STEPS_PER_RESERVE)
+            finally:
+                truncate_wal(connection)
+
+    def _release_pages(self, is_shrinking: bool) -> None:
+        """Release free pages if asked to or if the disk is nearly full, then count the rest; best effort."""
+        try:
+            connection, reserve = self._own_connection(), self._file.reserve
+            is_urgent = self._file.is_failing() or reserve.lacking_bytes(reserve.size_bytes) > 0
+            kept = 0 if is_urgent else FREE_PAGES_KEPT
+            if is_urgent and _free_pages(connection):
+                with self._using_reserve() as step:
+                    for _ in range(URGENT_SHRINKS_MAX):
+                        _shrink(connection, step)
+            elif is_shrinking and _free_pages(connection) > kept:
+                _shrink(connection, PAGES_PER_SHRINK)
+            self.free_pages = max(_free_pages(connection) - kept, 0)
+        except (*SQLITE_ERRORS, OSError) as failure:
+            if not self._file.is_failing():  # otherwise the cause is logged already
+                log.warning("cannot shrink the outbox of durable receivers: %s", failure)
             self.free_pages = 0
 
     @fault_point("outbox.report")
-    def _reports(self, jobs: list[Job], error: StoreError | None) -> list[JobResult]:
+    def _reports(
+        self, jobs: list[Job], add_error: StoreError | None, delete_error: StoreError | None
+    ) -> list[JobResult]:
         found: list[JobResult] = []
         for job in jobs:
             if isinstance(job, ReadRecords):
@@ -281,7 +337,7 @@ class OutboxStore:
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
-                found.append(JobResult(job, error))
+                found.append(JobResult(job, add_error if isinstance(job, AddReceiver) else delete_error))
         return found
 
     def _read(self, job: ReadRecords) -> JobResult:
@@ -289,8 +345,8 @@ class OutboxStore:
         try:
             with self._file.explained("read"):
                 for number in job.numbers:
-                    row = self._own_connection().execute(_READ, (number,)).fetchone()
-                    found[number] = None if row is None else _opened(row)
+                    record = outbox_format.read_record(self._own_connection(), number)
+                    found[number] = record and OpenRecord(record.header, decode_body(record.body))
         except StoreError as error:
             return JobResult(job, error)
         return JobResult(job, None, found)
@@ -300,52 +356,50 @@ class OutboxStore:
             self._connection = self._connect()
         return self._connection
 
-    def _disconnect(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-
-
-def _opened(row: tuple[str, str, bytes, bytes, int]) -> OpenRecord | None:
-    try:
-        return open_record(*row)
-    except StoreError:
-        return None
-
 
 @fault_point("outbox.write")
 def _write(
-    connection: sqlite3.Connection,
-    records: list[StoredRecord],
-    others: list[AddReceiver | RemoveReceiver | Settled],
-    commit: int,
-) -> None:
+    connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: OutboxState
+) -> OutboxState:
+    """Commit jobs and return the new state."""
+    state = copy.copy(before)
+    records = [job for job in jobs if isinstance(job, StoredRecord)]
+    state.commit += 1
+    state.record_count += len(records)
     with connection:
-        connection.execute("UPDATE meta SET value = ? WHERE key = 'commit'", (commit,))
-        rows = [(r.number, r.publisher, r.batch_id, r.crc, r.shares, r.body) for r in records]
-        connection.executemany(_KEEP, rows)
-        for job in others:
+        outbox_format.insert_records(connection, records)
+        for job in jobs:
             match job:
                 case AddReceiver(receiver):
-                    connection.execute(_MAKE, receiver)
-                case RemoveReceiver(number):
-                    connection.execute(_REMOVE, (number,))
+                    outbox_format.insert_receiver(connection, receiver)
+                    state.receiver_count += 1
+                    state.last_receiver = max(state.last_receiver, receiver.number)
+                case RemoveReceiver(number, tenant, dropped):
+                    if outbox_format.delete_rows(connection, "receivers", [number]):
+                        state.receiver_count -= 1
+                        if dropped:
+                            total = state.forgotten_dropped.get(tenant, 0) + dropped
+                            state.forgotten_dropped = {**state.forgotten_dropped, tenant: total}
                 case Settled(receivers, finished):
-                    moved = [(r.acked, r.head, r.dropped, r.number) for r in receivers]
-                    connection.executemany(_MOVE, moved)
-                    connection.executemany(_FINISH, [(number,) for number in finished])
+                    outbox_format.update_receivers(connection, receivers)
+                    state.record_count -= outbox_format.delete_rows(connection, "records", finished)
+        write_state(connection, state)
+    return state
+
+
+def _shrink(connection: sqlite3.Connection, pages: int) -> None:
+    # As a script: `execute` takes the first step only, which is one page.
+    connection.executescript(f"PRAGMA incremental_vacuum({pages})")
 
 
 def _free_pages(connection: sqlite3.Connection) -> int:
     """Return the number of releasable pages."""
-    if _pragma(connection, "auto_vacuum") != _INCREMENTAL:
-        return 0
-    return max(_pragma(connection, "freelist_count") - FREE_PAGES_KEPT, 0)
+    return _pragma(connection, "freelist_count") if _pragma(connection, "auto_vacuum") == _INCREMENTAL else 0
 
 
 def _let_it_shrink(connection: sqlite3.Connection) -> None:
-    """Enable incremental vacuum, unless stored records would make that slow."""
-    is_empty = connection.execute("SELECT 1 FROM records LIMIT 1").fetchone() is None
-    if is_empty and _pragma(connection, "auto_vacuum") != _INCREMENTAL:
+    """Enable incremental vacuum, which rewrites the file."""
+    if _pragma(connection, "auto_vacuum") != _INCREMENTAL:
         connection.execute(f"PRAGMA auto_vacuum = {_INCREMENTAL}")
         connection.execute("VACUUM")
 

@@ -59,7 +59,9 @@ class Receiver:
     head, kept, next : int
         The oldest stored sequence, the last committed one, and the next to assign.
     dropped : int
-        Total notifications dropped.
+        Total notifications dropped, including `unreadable_count`.
+    unreadable_count : int
+        Notifications in the queue whose records are lost.
     queue : deque of Share
     size_bytes : int
         Committed bytes in the queue.
@@ -78,6 +80,7 @@ class Receiver:
     kept: int = 0
     next: int = 1
     dropped: int = 0
+    unreadable_count: int = 0
     queue: deque[Share] = field(default_factory=deque)
     size_bytes: int = 0
     is_open: bool = False
@@ -94,7 +97,16 @@ class Receiver:
 
 
 class StoredReceiver(NamedTuple):
-    """A receiver as it is stored."""
+    """A receiver as it is stored.
+
+    Attributes
+    ----------
+    dropped : int
+        Of the sequences before `head`.
+    last : int
+        The last committed sequence when the row was written. It shows a loss at the end of the queue, and
+        keeps sequences that were sent from being used again.
+    """
 
     number: int
     owner: str
@@ -102,6 +114,7 @@ class StoredReceiver(NamedTuple):
     acked: int
     head: int
     dropped: int
+    last: int = 0
 
 
 class Receivers:

@@ -122,7 +122,7 @@ class DurableSender:
         self._reading.update(numbers)
 
     def on_read(self, numbers: Sequence[int], done: JobResult) -> None:
-        """Cache the records read, and mark damaged ones as lost."""
+        """Cache the records read."""
         self._reading.difference_update(numbers)
         if done.error is not None:
             log.error("stored notifications for durable receivers cannot be read: %s", done.error)
@@ -132,12 +132,6 @@ class DurableSender:
         for number, record in (done.found or {}).items():
             if record is not None:
                 self.remember(number, record)
-                continue
-            count = self._outbox.lost(number)
-            if count:
-                log.error(
-                    "outbox record %d is damaged; %d durable receivers lose its notifications", number, count
-                )
         self._ready.update(dict.fromkeys(self._outbox.receivers.connected()))
 
     def end(self, receiver: Receiver, identity: bytes, why: str) -> None:

@@ -7,17 +7,13 @@
 from __future__ import annotations
 
 import contextlib
+import zlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas, Settled
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import (
-    Body,
-    OpenRecord,
-    StoredRecord,
-    encode_body,
-    encode_shares,
-)
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas, RecordHeader, Settled
+from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, OpenRecord, encode_body
+from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
     AddReceiver,
     OutboxStore,
@@ -27,6 +23,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
 )
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
+from pubsub_cluster.coordinator.storage.store_health import LoggedCount
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.tenants import tenant_of, unqualified
@@ -76,7 +73,13 @@ class DurableService:
         self._reply = reply
         self._on_kept = on_kept
         self.outbox = Outbox(bounds)
-        self.outbox.restore(*_stored(store))
+        receivers, state = store.receivers(), store.state
+        self.outbox.restore(receivers, store.records(), state.last_receiver, state.forgotten_dropped)
+        self._drops = LoggedCount(
+            "durable_dropped",
+            "dropped %d durable notifications: a queue was full or a record was damaged",
+            sum(one.dropped for one in receivers) + sum(state.forgotten_dropped.values()),
+        )
         for receiver in self.outbox.receivers:
             on_owner(receiver.owner, True)
         self._asking: dict[int, list[tuple[bytes, str, int]]] = {}  # requests awaiting a receiver's commit
@@ -149,7 +152,7 @@ class DurableService:
         receiver = self.outbox.receivers.find(owner, name)
         if receiver is None or not receiver.is_open:
             return {"forgotten": False}
-        self._store.put(RemoveReceiver(receiver.number))
+        self._store.put(RemoveReceiver(receiver.number, tenant_of(owner), receiver.dropped))
         self._forgetting.setdefault(receiver.number, []).append((identity, request))
         return None
 
@@ -183,7 +186,7 @@ class DurableService:
 
     # ---- publications --------------------------------------------------------------------------
 
-    def keep(self, publisher: str, batch_id: str, body: Body) -> int:
+    def keep(self, publisher: str, batch_id: str, fingerprint: int, body: Body) -> int:
         """Store a publication's notifications; return the record its reply must wait for, or 0.
 
         Raises
@@ -205,18 +208,20 @@ class DurableService:
                 remedy="Retry after `retry_after_s`.",
                 retry_after_s=BUSY_RETRY_AFTER_S,
             )
-        staged = self.outbox.stage(publisher, batch_id, body.events_by_owner(), len(encoded))
+        staged = self.outbox.stage(publisher, batch_id, fingerprint, body.events_by_owner(), len(encoded))
         if staged is None:
             return 0
-        shares = encode_shares(staged.shares)
+        header = RecordHeader(
+            staged.number, publisher, batch_id, len(encoded), staged.shares, fingerprint, zlib.crc32(encoded)
+        )
         try:
-            self._store.put(StoredRecord(staged.number, publisher, batch_id, shares, encoded))
+            self._store.put(StoredRecord(header, encoded))
         except StoreError:
             self.outbox.failed(staged.number)
             raise
         self._outstanding[staged.number] = len(encoded)
         self._outstanding_bytes += len(encoded)
-        self._sender.remember(staged.number, OpenRecord(publisher, batch_id, staged.shares, body))
+        self._sender.remember(staged.number, OpenRecord(header, body))
         return staged.number
 
     # ---- the disk ------------------------------------------------------------------------------
@@ -225,8 +230,8 @@ class DurableService:
         """Handle completed storage jobs."""
         for done in self._store.poll():
             match done.job:
-                case StoredRecord(number):
-                    self._on_record(number, done.error)
+                case StoredRecord(header):
+                    self._on_record(header.number, done.error)
                 case AddReceiver(row):
                     self._on_made(row, done.error)
                 case RemoveReceiver(number):
@@ -236,9 +241,18 @@ class DurableService:
                     if done.error is not None:
                         self.outbox.settle_again(settled)
                 case ReadRecords(numbers):
+                    for number, record in (done.found or {}).items():
+                        if record is None and self.outbox.lost(number):
+                            self._store.health.damaged_records += 1
                     self._sender.on_read(numbers, done)
                 case Shrink():
                     self._shrinking = False
+
+    def damage_found(self, count: int, numbers: Sequence[int]) -> None:
+        """Take the result of a check: `count` damaged or missing rows, with these records among them."""
+        health = self._store.health
+        health.damaged_records += sum(self.outbox.lost(number) > 0 for number in numbers)
+        health.damaged_records = max(health.damaged_records, count)  # a later check finds the same again
 
     def _on_record(self, number: int, error: StoreError | None) -> None:
         self._outstanding_bytes -= self._outstanding.pop(number)
@@ -287,12 +301,14 @@ class DurableService:
             self._unblocked_at_s = now_s
             self._sender.try_again()
             self._shrink()
+            self._store.health.tick(now_s)
+            self._drops.update(self.outbox.dropped.total(), now_s)
         if now_s - self._swept_at_s >= SWEEP_S:
             self._swept_at_s = now_s
             self._sender.sweep()
 
-    def _settle(self) -> None:
-        settled = self.outbox.settled()
+    def _settle(self, is_final: bool = False) -> None:
+        settled = self.outbox.settled(is_final)
         if settled is None:
             return
         for number in settled.finished:
@@ -312,7 +328,7 @@ class DurableService:
 
     def close(self) -> None:
         """Write a final checkpoint and send the deferred replies."""
-        self._settle()
+        self._settle(is_final=True)
         self._store.close()
         self.poll()
 
@@ -336,17 +352,13 @@ class DurableService:
         return {
             "count": len(receivers),
             "waiting": sum(one.waiting_count for one in receivers),
-            "dropped": sum(one.dropped for one in receivers),
+            "dropped": self.outbox.dropped.total() if tenant is None else self.outbox.dropped[tenant],
             "size_bytes": self.outbox.size_bytes
             if tenant is None
             else sum(one.size_bytes for one in receivers),
             "receivers": shown,
+            **self._store.health.status(),
         }
-
-
-def _stored(store: OutboxStore) -> tuple[list[StoredReceiver], Any, int]:
-    receivers, last = store.receivers()
-    return receivers, store.records(), last
 
 
 def check_record_size(size_bytes: int) -> None:

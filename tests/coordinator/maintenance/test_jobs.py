@@ -102,11 +102,11 @@ def test_compaction_leaves_what_is_live_and_both_numbers(
 KILLED = """
 import sqlite3, sys
 from pathlib import Path
-from pubsub_cluster.coordinator.storage import log_compaction
+from pubsub_cluster.coordinator.storage import change_log_format, log_compaction
 log_compaction.GROUP_CHANGES, log_compaction.DEAD_MIN, log_compaction.DEAD_SHARE_MIN = 100, 1, 0
 path = Path(sys.argv[1])
 connection = sqlite3.connect(path)
-found = log_compaction.live_changes(connection, path, 1 << 40)
+found = log_compaction.live_changes(connection, path, change_log_format.last_version(connection))
 log_compaction.compact(connection, path, found)
 """
 

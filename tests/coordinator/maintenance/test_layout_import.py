@@ -138,7 +138,7 @@ def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: 
     store.close()
 
 
-def _killed(*_: Any) -> None:
+def _killed(*_: Any, **__: Any) -> None:
     raise KeyboardInterrupt
 
 

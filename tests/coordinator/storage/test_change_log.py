@@ -41,16 +41,6 @@ def test_what_is_committed_is_replayed_in_order(tmp_path: Path, durability: str)
     again.close()
 
 
-def test_tables_from_before_metadata_are_read(tmp_path: Path) -> None:
-    ChangeLog(tmp_path, "full").close()
-    with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
-        old = msgspec.msgpack.encode([tuple(change(1))[:8]])
-        connection.execute("INSERT INTO changes (first_version, last_version, body) VALUES (1, 1, ?)", (old,))
-    store = ChangeLog(tmp_path, "full")
-    assert list(store.replay()) == [change(1)]
-    store.close()
-
-
 def test_closing_commits_what_is_queued(tmp_path: Path) -> None:
     store = ChangeLog(tmp_path, "full")
     store.start()
@@ -128,6 +118,7 @@ def test_another_format_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_table_of_the_format_before_is_taken_over(tmp_path: Path) -> None:
+    before_metadata = msgspec.msgpack.encode([tuple(change(1))[:8]])
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
         connection.execute("CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID")
         connection.execute(
@@ -135,7 +126,7 @@ def test_a_table_of_the_format_before_is_taken_over(tmp_path: Path) -> None:
             " body BLOB NOT NULL)"
         )
         connection.execute("INSERT INTO meta VALUES ('format', '1')")
-        connection.execute("INSERT INTO changes VALUES (1, 1, ?)", (msgspec.msgpack.encode([change(1)]),))
+        connection.execute("INSERT INTO changes VALUES (1, 1, ?)", (before_metadata,))
     store = ChangeLog(tmp_path, "full")
     store.start()
     store.commit([change(2)])
@@ -175,9 +166,9 @@ def test_a_table_that_is_cut_short_or_damaged_is_refused(tmp_path: Path, where: 
     path = tmp_path / STORE_FILE
     whole = path.read_bytes()
     path.write_bytes(whole[: int(len(whole) * where)])
-    with pytest.raises(StoreError, match=r"malformed|cannot be read|ends before"):
+    with pytest.raises(StoreError, match=r"malformed|wrong checksum|ends before"):
         list(ChangeLog(tmp_path, "full").replay())
     at = int(len(whole) * where)
     path.write_bytes(whole[:at] + bytes(64) + whole[at + 64 :])
-    with pytest.raises(StoreError, match=r"malformed|cannot be read|ends before"):
+    with pytest.raises(StoreError, match=r"malformed|wrong checksum|ends before"):
         list(ChangeLog(tmp_path, "full").replay())

@@ -49,7 +49,7 @@ def registry(tmp_path):
 
 def receivers(data_dir, durability="full", after_crash=False):
     with closing(OutboxStore(data_dir, durability, after_crash)) as store:
-        return store.receivers()[0]
+        return store.receivers()
 
 
 def test_a_lost_outbox_wal_is_refused_until_it_is_put_back(crashed):
@@ -71,7 +71,7 @@ def test_a_tolerated_loss_is_logged_once(crashed, lost, durability, caplog):
 
 
 def test_a_lost_wal_without_a_watermark_gets_a_warning(crashed, caplog):
-    Watermarks(crashed).outbox_commit = 0
+    Watermarks(crashed).outbox_committed(0)
     (crashed / f"{OUTBOX_FILE}-wal").unlink()
     receivers(crashed, after_crash=True)
     assert "outbox.sqlite-wal is missing" in caplog.text
@@ -118,7 +118,7 @@ def test_settings_gain_a_format_and_a_newer_one_is_refused(tmp_path):
 
 
 def test_newer_watermarks_are_refused(tmp_path):
-    (tmp_path / "marks").write_bytes(b"PSCMARK\x02")
+    (tmp_path / "marks").write_bytes(b"PSCMARK\x03".ljust(4_096, b"\0"))
     with pytest.raises(StoreError, match="another version"):
         Watermarks(tmp_path)
 
@@ -132,7 +132,7 @@ def test_every_writer_of_the_change_log_takes_the_lock(tmp_path, registry, monke
         for write in (
             lambda: log_compaction.compact(connection, store.path, found),
             lambda: store.keep_schema("{}"),
-            lambda: backup.replace_changes(tmp_path, [], {}),
+            lambda: backup.replace_changes(tmp_path, [], 0),
         ):
             with pytest.raises((StoreError, sqlite3.Error), match="locked"):
                 write()

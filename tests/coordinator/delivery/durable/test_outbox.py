@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -13,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from pubsub_cluster.coordinator.delivery.durable.outbox import (
     Outbox,
     OutboxQuotas,
+    RecordHeader,
     Settled,
     Staged,
     StoredShare,
@@ -30,11 +30,11 @@ class Disk:
 
     def __init__(self) -> None:
         self.receivers: dict[int, StoredReceiver] = {}
-        self.records: dict[int, tuple[int, str, str, int, list[Any]]] = {}
+        self.records: dict[int, RecordHeader] = {}
         self.last_receiver = 0
 
     def keep(self, staged: Staged, batch_id: str) -> None:
-        self.records[staged.number] = (staged.number, "p", batch_id, 1, staged.shares)
+        self.records[staged.number] = RecordHeader(staged.number, "p", batch_id, 1, staged.shares, 7, 0)
 
     def settle(self, settled: Settled) -> None:
         for row in settled.receivers:
@@ -101,7 +101,7 @@ class OutboxMachine(RuleBasedStateMachine):
 
     def stage(self, batch_id: str, events: dict[str, set[int]]) -> Staged | None:
         told = {owner: [(idx, 1) for idx in sorted(idxs)] for owner, idxs in events.items()}
-        staged = self.outbox.stage("p", batch_id, told, 1)
+        staged = self.outbox.stage("p", batch_id, 7, told, 1)
         if staged is not None:
             self.waiting.append((staged, batch_id))
         return staged
@@ -164,7 +164,7 @@ class OutboxMachine(RuleBasedStateMachine):
         before = {receiver.number: (receiver.head, receiver.kept) for receiver in self.every()}
         self.outbox = Outbox(BOUNDS)
         self.outbox.restore(
-            self.disk.receivers.values(), list(self.disk.records.values()), self.disk.last_receiver
+            list(self.disk.receivers.values()), list(self.disk.records.values()), self.disk.last_receiver
         )
         self.waiting.clear()
         for receiver in self.every():
@@ -178,7 +178,7 @@ class OutboxMachine(RuleBasedStateMachine):
         if not self.disk.records or self.waiting:
             return
         number = data.draw(st.sampled_from(sorted(self.disk.records)))
-        _, _, batch_id, _, shares = self.disk.records[number]
+        _, _, batch_id, _, shares, *_ = self.disk.records[number]
         self.restart()
         staged = self.stage(batch_id, {owner: {0, 1, 2, 3} for owner in OWNERS})
         for share in staged.shares if staged else []:
@@ -196,7 +196,7 @@ class OutboxMachine(RuleBasedStateMachine):
             # All that was told is acknowledged, given up, or kept.
             assert receiver.dropped <= receiver.head - 1
             assert receiver.size_bytes == sum(s.size_bytes for s in receiver.queue if s.record.is_committed)
-            stored = {share.first for _, _, _, _, shares in self.disk.records.values() for share in shares}
+            stored = {share.first for header in self.disk.records.values() for share in header.shares}
             assert all(share.first in stored for share in receiver.queue if share.record.is_committed)
         assert self.outbox.share_count == sum(len(receiver.queue) for receiver in self.every())
         assert self.outbox.share_count <= BOUNDS.shares_max + len(self.waiting) * len(OWNERS) * len(NAMES) + 4
@@ -214,7 +214,7 @@ def outbox_with(bounds: OutboxQuotas = BOUNDS, *owners: str) -> Outbox:
 
 
 def publish(outbox: Outbox, batch_id: str, count: int, size_bytes: int = 1, owner: str = "ann") -> None:
-    staged = outbox.stage("p", batch_id, {owner: [(idx, size_bytes) for idx in range(count)]}, 1)
+    staged = outbox.stage("p", batch_id, 7, {owner: [(idx, size_bytes) for idx in range(count)]}, 1)
     assert staged is not None
     outbox.committed(staged.number)
 
@@ -238,7 +238,7 @@ def test_a_record_that_was_refused_and_is_there_all_the_same_gives_way() -> None
         (2, "p", "refused", 1, [StoredShare(1, 3, [0, 1, 2], 3)]),
         (3, "p", "later", 1, [StoredShare(1, 3, [0], 1)]),
     ]
-    outbox.restore([StoredReceiver(1, "ann", "a", 0, 1, 0)], records, 1)
+    outbox.restore([StoredReceiver(1, "ann", "a", 0, 1, 0)], [RecordHeader(*one, 7, 0) for one in records], 1)
     (receiver,) = outbox.receivers
     assert [(share.first, share.last, share.record.number) for share in receiver.queue] == [
         (1, 2, 1),

@@ -40,7 +40,7 @@ class PairMachine(RuleBasedStateMachine):
 
     def start_coordinator(self) -> None:
         self.outbox = Outbox(OutboxQuotas())
-        rows, records = self.disk.receivers.values(), list(self.disk.records.values())
+        rows, records = list(self.disk.receivers.values()), list(self.disk.records.values())
         self.outbox.restore(rows, records, self.disk.last_receiver)
         self.to_receiver: list[Notification] = []
         self.to_cluster: list[int] = []
@@ -64,7 +64,7 @@ class PairMachine(RuleBasedStateMachine):
             self.commit(fate == "answered")
 
     def send(self, batch_id: str, count: int) -> None:
-        staged = self.outbox.stage("p", batch_id, {"ann": [(idx, 1) for idx in range(count)]}, 1)
+        staged = self.outbox.stage("p", batch_id, 7, {"ann": [(idx, 1) for idx in range(count)]}, 1)
         if staged is None:
             self.answer(batch_id, count)
         else:
@@ -120,7 +120,7 @@ class PairMachine(RuleBasedStateMachine):
         push = self.outbox.next_push(self.receiver)
         if push is None:
             return False
-        _, _, batch_id, _, shares = self.disk.records[push.record]
+        _, _, batch_id, _, shares, *_ = self.disk.records[push.record]
         (share,) = shares
         place = push.sequence - share.first
         for idx in share.event_idxs[place : place + push.count_max]:

@@ -18,9 +18,11 @@ from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable import outbox_store, sender, service
 from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
+from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
+from pubsub_cluster.coordinator.storage.sqlite_checks import write_state
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from tests.support.collaborators import with_only
@@ -91,7 +93,9 @@ class Bench:
     def publish(self, batch_id: str, *prices: int, owners: tuple[str, ...] = ("ann",)) -> int:
         events = [(idx, b'{"price":%d}' % price) for idx, price in enumerate(prices)]
         entries = [Entry(place, [7], ["s7"]) for place in range(len(prices))]
-        return self.desk.keep("p", batch_id, Body(events, dict.fromkeys(owners, entries)))
+        return self.desk.keep(
+            "p", batch_id, hash(prices) % 2**64, Body(events, dict.fromkeys(owners, entries))
+        )
 
     def heard(self, identity: bytes) -> list[tuple[int, int]]:
         """Return (sequence, price) of everything that a connection was sent."""
@@ -249,7 +253,7 @@ def test_what_is_acknowledged_leaves_the_disk_bit_by_bit(
     monkeypatch.setattr(outbox_store, "PAGES_PER_SHRINK", 16)
     number, empty = bench.listen(b"c"), pages(bench.store)
     event = b'{"x":"%s"}' % (BIG * 100)
-    bench.desk.keep("p", "b1", Body([(0, event)], {"ann": [Entry(0, [7], ["s"])]}))
+    bench.desk.keep("p", "b1", 0, Body([(0, event)], {"ann": [Entry(0, [7], ["s"])]}))
     bench.until(lambda: len(bench.pushes[b"c"]) == 1)
     assert pages(bench.store) > empty + 70
     sizes: list[int] = []
@@ -269,13 +273,13 @@ def test_a_file_that_cannot_shrink_can_when_it_is_opened_with_nothing_in_it(tmp_
     with closing(OutboxStore(tmp_path, "full")) as store, closing(sqlite3.connect(store.path)) as connection:
         connection.execute("PRAGMA auto_vacuum = NONE")
         connection.execute("VACUUM")
-        connection.execute("INSERT INTO records VALUES (1, 'p', 'b', 0, x'', x'')")
+        write_state(connection, OutboxState(record_count=1))
         connection.commit()
         assert pages(store, "auto_vacuum") == 0
     OutboxStore(tmp_path, "full").close()
     assert pages(store, "auto_vacuum") == 0, "records are kept in it"
     with closing(sqlite3.connect(store.path)) as connection:
-        connection.execute("DELETE FROM records")
+        write_state(connection, OutboxState())
         connection.commit()
     OutboxStore(tmp_path, "full").close()
     assert pages(store, "auto_vacuum") == 2
@@ -312,7 +316,7 @@ def test_a_full_disk_refuses_publishers_and_loses_nothing_that_was_kept(tmp_path
     while not any(error for _, error in bench.kept):
         sent += 1
         event = b'{"price":%d,"x":"%s"}' % (sent, BIG)
-        bench.desk.keep("p", f"b{sent}", Body([(0, event)], {"ann": [Entry(0, [7], ["s"])]}))
+        bench.desk.keep("p", f"b{sent}", 0, Body([(0, event)], {"ann": [Entry(0, [7], ["s"])]}))
         bench.until(lambda: len(bench.kept) == sent)  # noqa: B023
     good = sum(error is None for _, error in bench.kept)
     (refused,) = [error for _, error in bench.kept if error is not None]
@@ -350,12 +354,12 @@ def test_a_damaged_record_is_lost_and_the_next_one_comes(tmp_path: Path) -> None
     before.until(lambda: len(before.kept) == 3)
     before.desk.close()
     with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
-        connection.execute("UPDATE records SET body = x'00' WHERE record = 2")
+        connection.execute("UPDATE records SET body = x'00' WHERE number = 2")
     after = Bench(tmp_path).start()
     after.listen(b"c")
     after.until(lambda: len(after.heard(b"c")) == 2)
     assert after.heard(b"c") == [(1, 0), (3, 2)]
-    assert after.desk.status()["dropped"] == 1
+    assert (after.desk.status()["dropped"], after.desk.status()["damaged_records"]) == (1, 1)
     after.desk.close()
 
 

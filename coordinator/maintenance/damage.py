@@ -1,0 +1,142 @@
+"""Reads every stored file of a data directory and counts what is damaged or missing.
+
+It changes nothing, so it can run beside the coordinator.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
+from pubsub_cluster.coordinator.storage.change_log import check_change_log
+from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows
+from pubsub_cluster.coordinator.storage.checked_json import decode_checked
+from pubsub_cluster.coordinator.storage.poison_file import POISON_DIR, POISON_PATTERN, read_poison_file
+from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
+from pubsub_cluster.coordinator.storage.snapshots import SNAPSHOT_DIR, SNAPSHOT_KIND, SNAPSHOT_PATTERN
+from pubsub_cluster.coordinator.storage.sqlite_checks import check_structure, read_state
+from pubsub_cluster.coordinator.storage.statistics_file import STATISTICS_PATTERN
+from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, read_marks
+from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.protocol.paths import FACTS_FILE
+from pubsub_cluster.shm.files.packed_file import opened
+from pubsub_cluster.tuner.messages import STATISTICS_KIND
+
+EXAMPLES_MAX = 8
+EXAMPLE_LENGTH_MAX = 500
+RECORD_NUMBERS_MAX = 1_000  # the report must fit into a pipe
+
+
+class DamageReport(msgspec.Struct):
+    """Counts of damaged or missing records. A file or a gap in the log that hides its count counts as one.
+
+    Attributes
+    ----------
+    change_log, outbox, other_files : int
+    examples : list of str
+        Descriptions of the first few.
+    outbox_records : list of int
+        Numbers of the first damaged outbox records.
+    """
+
+    change_log: int = 0
+    outbox: int = 0
+    other_files: int = 0
+    examples: list[str] = []
+    outbox_records: list[int] = []
+
+    @property
+    def total(self) -> int:
+        """All damaged or missing records."""
+        return self.change_log + self.outbox + self.other_files
+
+    def add(self, part: str, description: str, count: int = 1) -> None:
+        """Add to one of the counts."""
+        setattr(self, part, getattr(self, part) + count)
+        if len(self.examples) < EXAMPLES_MAX:
+            self.examples.append(description[:EXAMPLE_LENGTH_MAX])
+
+    @contextlib.contextmanager
+    def counting(self, part: str) -> Iterator[None]:
+        """Count a `StoreError` of the block."""
+        try:
+            yield
+        except StoreError as error:
+            self.add(part, f"{error.condition}: {error.seen}")
+
+
+def find_damage(data_dir: Path) -> DamageReport:
+    """Check all stored files."""
+    report = DamageReport()
+    with report.counting("change_log"):
+        _check_change_log(data_dir, report)
+    with report.counting("outbox"):
+        _check_outbox(data_dir, report)
+    checks: dict[str, Callable[[Path], object]] = {
+        MARKS_FILE: lambda _: read_marks(data_dir),
+        ACCOUNTS_FILE: lambda _: read_server_key(data_dir, read_accounts(data_dir)),
+        SETTINGS_FILE: lambda path: _check_json(path, needs_checksum=False),
+        FACTS_FILE: lambda path: _check_json(path, needs_checksum=True),
+        f"{SNAPSHOT_DIR}/{SNAPSHOT_PATTERN}": lambda path: _check_packed(path, SNAPSHOT_KIND),
+        STATISTICS_PATTERN: lambda path: _check_packed(path, STATISTICS_KIND),
+        f"{POISON_DIR}/{POISON_PATTERN}": read_poison_file,
+    }
+    for pattern, check in checks.items():
+        for path in sorted(data_dir.glob(pattern)):
+            try:
+                check(path)
+            except StoreError as error:
+                if path.exists():  # otherwise the coordinator has just removed it
+                    report.add("other_files", f"{error.condition}: {error.seen}")
+    return report
+
+
+def _check_change_log(data_dir: Path, report: DamageReport) -> None:
+    file = check_change_log(data_dir, "full")
+    with file.peeking() as connection:
+        for row in scan_rows(connection):
+            if isinstance(row, Damage):
+                report.add("change_log", f"{file.path.name}: {row.description}")
+        if not report.change_log:
+            check_structure(connection)
+
+
+def _check_outbox(data_dir: Path, report: DamageReport) -> None:
+    if not (data_dir / OUTBOX_FILE).exists():
+        if read_marks(data_dir).outbox_commit:
+            report.add("outbox", f"{OUTBOX_FILE} is missing")
+        return
+    with check_outbox(data_dir, "full").peeking() as connection:
+        connection.execute("BEGIN")  # the counts and the rows must be of one moment
+        state = read_state(connection, outbox_format.OutboxState)
+        outbox_format.read_receivers(connection, state)
+        missing_count = state.record_count
+        for number, header in outbox_format.scan_headers(connection):
+            missing_count -= 1
+            if header is None or outbox_format.read_record(connection, number) is None:
+                report.add("outbox", f"{OUTBOX_FILE}: record {number} has a wrong checksum")
+                if len(report.outbox_records) < RECORD_NUMBERS_MAX:
+                    report.outbox_records.append(number)
+        if missing_count > 0:
+            description = f"{missing_count} of {state.record_count} records are missing"
+            report.add("outbox", f"{OUTBOX_FILE}: {description}", missing_count)
+        if not report.outbox:
+            check_structure(connection)
+
+
+def _check_json(path: Path, needs_checksum: bool) -> None:
+    try:
+        decode_checked(path.read_bytes(), needs_checksum)
+    except (OSError, ValueError) as error:
+        raise StoreError(f"{path} cannot be read", seen=str(error)) from None
+
+
+def _check_packed(path: Path, kind: str) -> None:
+    with opened(path, kind) as file:
+        file.check()

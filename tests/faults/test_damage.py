@@ -1,0 +1,54 @@
+"""Damaged files give intact data or a reported error. `tests.faults.damage` runs the same at scale."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.language.errors import StoreError
+from tests.faults import damage
+from tests.support.clusters import wait_until
+
+
+def execute(path: Path, statement: str) -> None:
+    with closing(sqlite3.connect(path)) as connection, connection:
+        assert connection.execute(statement).rowcount
+
+
+def test_no_damage_goes_unnoticed(tmp_path: Path) -> None:
+    outcomes, failures = damage.run(tmp_path, 110, seed=1)
+    assert not failures
+    assert {outcome for _, outcome in outcomes} == set(damage.GOOD)
+    assert len({name for name, _ in outcomes}) == 14, "every kind of file"
+
+
+@pytest.mark.cluster
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_no_damage_goes_unnoticed_by_a_cluster(tmp_data_dir: Path) -> None:
+    assert not damage.run(tmp_data_dir, 3, seed=2, read=damage.open_cluster)[1]
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(300)
+def test_verify_and_the_status_count_damage_that_a_start_does_not_read(tmp_data_dir: Path) -> None:
+    _, data_dir = damage.build(tmp_data_dir)
+    execute(data_dir / "catalogue.sqlite", "UPDATE changes SET first_item = 1 WHERE first_version = 3")
+    execute(data_dir / "outbox.sqlite", "UPDATE records SET body = x'00' WHERE number = 20")
+    with Cluster(data_dir, pin=False) as cluster, cluster.client(timeout_s=120) as client:
+        dropped = client.status()["durable_receivers"]["dropped"]
+        found = client.verify(0)
+        assert found["damaged_records"] == 2 and found["differences"] >= 2
+        assert "catalogue.sqlite" in found["examples"][0] and "outbox.sqlite" in found["examples"][1]
+        wait_until(lambda: client.status()["durable"]["damaged_records"], "the check has run")
+        with pytest.raises(StoreError, match="wrong checksum"):
+            client.backup(tmp_data_dir / "backup")
+        wait_until(lambda: not client.status()["durable"]["working_on"], "the next check has run")
+        status = client.status()
+        assert status["durable"]["damaged"] and status["durable"]["damaged_records"] == 1
+        assert status["durable_receivers"]["damaged_records"] == 1
+        assert status["durable_receivers"]["dropped"] == dropped + 2

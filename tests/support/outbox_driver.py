@@ -1,0 +1,116 @@
+"""Drives a `DurableService` over a directory, without sockets or a cluster."""
+
+from __future__ import annotations
+
+import select
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.language.errors import StoreError
+
+WAIT_S_MAX = 60.0
+TICK_S = 0.2  # of the service's clock, so that all its periodic work is due in each turn
+
+
+class OutboxDriver:
+    """A started service; each owner has one receiver. Use it as a context manager."""
+
+    def __init__(self, data_dir: Path, quotas: OutboxQuotas | None = None) -> None:
+        self.store = OutboxStore(data_dir, "full")
+        self._pushes: list[dict[str, Any]] = []
+        self._replies: list[dict[str, Any]] = []
+        self._kept: dict[int, StoreError | None] = {}
+        self._now_s = time.monotonic()
+        try:
+            self.service = DurableService(
+                self.store,
+                quotas or OutboxQuotas(),
+                lambda *_: None,
+                lambda *_: None,
+                self._send,
+                lambda _, frames: self._replies.append(orjson.loads(frames[1])),
+                self._kept.__setitem__,
+            )
+            self.service.start()
+        except BaseException:
+            self.store.close()
+            raise
+        self.status = self.service.status
+
+    def __enter__(self) -> OutboxDriver:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.service.close()
+
+    def _send(self, _: bytes, frames: list[Any]) -> bool:
+        self._pushes.append(orjson.loads(frames[1]))
+        return True
+
+    def until(self, condition: Callable[[], object]) -> None:
+        """Run the service until a condition holds."""
+        deadline_s = time.monotonic() + WAIT_S_MAX
+        while True:
+            self._now_s += TICK_S
+            self.service.poll()
+            self.service.tick(self._now_s)
+            while self.service.busy:
+                self.service.work()
+            if condition():
+                return
+            assert time.monotonic() < deadline_s, self.status()
+            select.select([self.service.wake_fd], [], [], 0.01)
+
+    def _reply(self, immediate: dict[str, Any] | None) -> dict[str, Any]:
+        if immediate is not None:
+            return immediate
+        self.until(lambda: self._replies)
+        return self._replies.pop()
+
+    def create(self, owner: str) -> None:
+        """Create an owner's receiver and leave it disconnected."""
+        assert "error" not in self._reply(self.service.listen(b"c", "r", owner, "mailer", None))
+        self.service.unlisten(b"c", owner, "mailer")
+
+    def forget(self, owner: str) -> None:
+        """Remove an owner's receiver."""
+        assert self._reply(self.service.forget(b"c", "r", owner, "mailer")).get("forgotten")
+
+    def publish(
+        self, batch_id: str, events: list[Any], owners: tuple[str, ...] = ("ann",), fingerprint: int = 0
+    ) -> StoreError | None:
+        """Queue events for owners; return the error of the commit."""
+        entries = [Entry(place, [7], ["s7"]) for place in range(len(events))]
+        body = Body(list(enumerate(map(orjson.dumps, events))), dict.fromkeys(owners, entries))
+        record = self.service.keep("p", batch_id, fingerprint, body)
+        self.until(lambda: not record or record in self._kept)
+        return self._kept.pop(record, None)
+
+    def receive(self, owner: str) -> list[tuple[int, str, Any]]:
+        """Return sequence, batch id and event of all that waits for an owner; acknowledge nothing."""
+        receiver = self.service.outbox.receivers.find(owner, "mailer")
+        assert receiver is not None
+        self._pushes.clear()
+        self.service.listen(b"c", "r", owner, "mailer", 10_000)
+        self.until(lambda: receiver.pushed > receiver.kept)
+        self.service.unlisten(b"c", owner, "mailer")
+        return [
+            (one["sequence"], push["batch_id"], one["event"])
+            for push in self._pushes
+            for one in push["events"]
+        ]
+
+    def acknowledge(self, owner: str, sequence: int) -> None:
+        """Acknowledge up to a sequence, and wait until that is stored."""
+        receiver = self.service.outbox.receivers.find(owner, "mailer")
+        assert receiver is not None
+        self.service.acknowledge(receiver.number, sequence)
+        self.until(lambda: not self.service._settling)
