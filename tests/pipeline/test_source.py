@@ -133,11 +133,12 @@ def test_a_quota_neither_splits_nor_refuses() -> None:
 @pytest.mark.cluster
 def test_a_task_waits_for_the_rate_quota() -> None:
     with Cluster(pin=False) as cluster, cluster.client() as client:
-        client.quota("default", event_rate=2_000)
+        client.publish([{}])  # the first answer is slow, and the quota would recover meanwhile
+        client.quota("default", event_rate=500)
         writer = ClusterWriter(WriteOptions({"data_dir": cluster.data_dir, "timeout_s": WAIT_S}))
-        done = writer.write(batches([*range(5_000)], 5_000))
-        assert (done.events, done.refused) == (5_000, 0)
-        assert client.status()["counters"]["events_matched"] == 5_000
+        done = writer.write(batches([*range(1_010)], 1_010))
+        assert (done.events, done.refused) == (1_010, 0)
+        assert client.status()["counters"]["events_matched"] == 1_011
 
 
 def test_what_is_asked_wrongly_is_refused() -> None:
