@@ -16,6 +16,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.readers.archives import open_zip, tar_entries
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
 
 Input: TypeAlias = str | os.PathLike[str] | IO[bytes]
@@ -161,16 +162,16 @@ class Unpacker:
             with importlib.import_module(module).open(io.BufferedReader(stream)) as file:
                 yield from self._unpack(inner, Stream(self._limited(file)), depth + 1)
         elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
-            with stream.random_access() as file, zipfile.ZipFile(file) as archive:
+            with stream.random_access() as file, open_zip(file, is_packed=depth > 0) as archive:
                 for marker, what in _OFFICE.items():
                     if marker in archive.NameToInfo:
                         raise UnsupportedFormatError(what)
                 members = ((each.filename, each) for each in archive.infolist() if not each.is_dir())
                 yield from self._members(place, members, archive.open, depth)
         elif head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257]:
-            with tarfile.open(fileobj=io.BufferedReader(stream), mode="r|") as tar:
-                entries = ((each.name, each) for each in tar if not each.isdir())
-                yield from self._members(place, entries, lambda entry: _open_entry(tar, entry), depth)
+            entries = tar_entries(io.BufferedReader(stream))
+            files = ((entry.name, (tar, entry)) for tar, entry in entries if not entry.isdir())
+            yield from self._members(place, files, lambda pair: _open_entry(*pair), depth)
         else:
             yield place, stream
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
 from pubsub_cluster.readers.source import Source
 from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, unreadable
 
@@ -39,6 +40,7 @@ def read_parquet(source: Source) -> Iterator[Block]:
         opened = parquet.ParquetFile(
             file, buffer_size=CHUNK_SIZE_BYTES // 16, pre_buffer=False, coerce_int96_timestamp_unit="us"
         )
+        check_columns(opened.schema.names)
         groups = map(opened.metadata.row_group, range(opened.num_row_groups))
         row_bytes = max(
             (each.total_byte_size // each.num_rows for each in groups if each.num_rows), default=0
@@ -85,14 +87,15 @@ def _blocks(source: Source, batches: Iterable[Any]) -> Iterator[Block]:
 
     number = 1
     for batch in filter(len, batches):
-        step = _rows_per_table(batch.get_total_buffer_size() // len(batch))
+        check_columns(names := batch.schema.names)
+        step = min(_rows_per_table(batch.get_total_buffer_size() // len(batch)), table_rows_max(names))
         for first in range(0, len(batch), step):
             table = event_table(batch.slice(first, step), source.path, source.options.schema)
             start, number = number, number + len(table)
             table, numbers = _without_nan(source, table, range(start, number))
             if not numbers:
                 continue
-            if is_flat(table):
+            if table.num_columns <= TABLE_COLUMNS_MAX and is_flat(table):
                 yield source.block(numbers, [], has_line_numbers=False, table=table)
             else:
                 yield source.block(numbers, table_lines(table), has_line_numbers=False)

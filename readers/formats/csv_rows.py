@@ -5,19 +5,24 @@ from __future__ import annotations
 import csv
 import io
 import re
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from importlib.util import find_spec
 from typing import Any
 
 from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.readers.blocks import Block
-from pubsub_cluster.readers.csv_dialect import CsvDialect, detect_dialect
+from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
+from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES, CsvDialect, detect_dialect
 from pubsub_cluster.readers.formats.csv_cells import CellReader, Kind
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
 ARROW_SIZE_BYTES_MIN = 1 << 17
 """A smaller file is read in less time than pyarrow takes to import."""
+HEADER_SIZE_BYTES_MAX = 1 << 20
+"""The header ends within so many bytes of the start."""
 _TOTALS = re.compile(rb'\W*(grand total|totals?|sum|summe|gesamt):?"?[,;\t|]', re.IGNORECASE)
 _Rows = list[tuple[int, list[str]]]
 
@@ -38,13 +43,30 @@ def dialect_of(source: Source) -> CsvDialect:
     """Return the dialect of a decoded source, as far as its options leave it open."""
     options = source.options
     source.wait_for_lines(options.header_line or 1)
-    return detect_dialect(
-        source.head,
+    detect = partial(
+        detect_dialect,
         encoding="utf-8",
         separator=options.separator,
         decimal=options.decimal,
         header_line=options.header_line,
     )
+    dialect = detect(source.head)
+    if len(source.head) >= SAMPLE_SIZE_BYTES and _may_be_cut(dialect, source.head):
+        head = source.stream.head(lambda data: len(data) >= HEADER_SIZE_BYTES_MAX)[:HEADER_SIZE_BYTES_MAX]
+        dialect = detect(head)
+        if len(head) == HEADER_SIZE_BYTES_MAX and _may_be_cut(dialect, head):
+            raise EventError(
+                "the CSV header is too long, in bytes",
+                limit=HEADER_SIZE_BYTES_MAX,
+                remedy="Check its quotes and line ends, or export only the columns that subscriptions use.",
+            )
+    return dialect
+
+
+def _may_be_cut(dialect: CsvDialect, head: bytes) -> bool:
+    """Return whether the header reaches the end of `head`; in one of several lines, a quote may be open."""
+    last_line = dialect.data_line - 1
+    return head.count(b"\n") < last_line + (last_line > dialect.header_line)
 
 
 def read_csv(source: Source) -> Iterator[Block]:
@@ -60,6 +82,7 @@ def read_csv(source: Source) -> Iterator[Block]:
 def check_header(source: Source, dialect: CsvDialect) -> None:
     """Raise `EventError` if the header cannot name the columns."""
     line = dialect.header_line
+    check_columns(dialect.columns)
     if not dialect.has_names:
         raise EventError(
             f"the CSV file seems to have no header: line {line} has numbers or dates",
@@ -89,6 +112,16 @@ def _note_other_case(source: Source, dialect: CsvDialect) -> None:
             source.note(f"column {column!r} is not the attribute {name!r}: names are case-sensitive.")
 
 
+def _open_row_pattern(dialect: CsvDialect) -> re.Pattern[str]:
+    """Return a pattern for text that starts and ends within quotes, and ends no row in between."""
+    separator = re.escape(dialect.separator)
+    quoted, bare = '(?:[^"]++|"")*+', f"[^{separator}\\r\\n]*+"
+    opening = ' *+"' if dialect.is_padded else '"'
+    return re.compile(
+        f'{quoted}(?:"{bare}{separator}(?:(?!{opening}){bare}{separator})*+{opening}{quoted})*+'
+    )
+
+
 class _CsvFile:
     def __init__(self, source: Source, dialect: CsvDialect) -> None:
         self._source = source
@@ -97,7 +130,9 @@ class _CsvFile:
         self._line = 1
         self._open_row = b""  # lines from `_line` on, whose closing quote has not come yet
         self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
-        self._is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
+        self._stays_open = _open_row_pattern(dialect).fullmatch
+        is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
+        self._uses_arrow = is_large and len(dialect.columns) <= TABLE_COLUMNS_MAX and find_spec("pyarrow")
 
     def blocks(self) -> Iterator[Block]:
         last = b""
@@ -109,7 +144,7 @@ class _CsvFile:
             self._line += min(len(parts), header_count)
             if len(parts) > header_count:
                 last = parts[-1][-4096:].rstrip().rpartition(b"\n")[2] or last
-                yield from self._stretch(self._open_row + parts[-1] + b"\n")
+                yield from self._stretch(parts[-1] + b"\n")
         if self._open_row:
             raise EventError(
                 f"a quote in the row on line {self._line} is never closed",
@@ -122,17 +157,28 @@ class _CsvFile:
             )
 
     def _stretch(self, text: bytes) -> Iterator[Block]:
-        if self._is_large and find_spec("pyarrow"):
+        if self._open_row and self._stays_open(text.decode()):
+            self._open_row += text  # parsing the row again for each stretch would be quadratic
+            return
+        if self._uses_arrow:
             from pubsub_cluster.readers.formats.csv_arrow import read_table
 
-            if (found := read_table(text, self._line, self._dialect, self._cells)) is not None:
+            if (
+                found := read_table(self._open_row + text, self._line, self._dialect, self._cells)
+            ) is not None:
                 self._line, self._open_row = found.next_line, found.rest
-                yield self._source.block(found.numbers, [], table=found.table)
+                step = table_rows_max(self._dialect.columns)
+                for at in range(0, len(found.numbers), step):
+                    yield self._source.block(
+                        found.numbers[at : at + step], [], table=found.table[at : at + step]
+                    )
                 return
         rows = self._rows([line.decode() for line in io.BytesIO(text)])
+        reaching = [cells for _, cells in rows]  # short rows are not padded: the header may be far wider
         for column in self._cells.columns:
             if column.kind is Kind.UNKNOWN:
-                self._cells.infer(column, [cells[column.idx] for _, cells in rows])
+                reaching = [cells for cells in reaching if len(cells) > column.idx]
+                self._cells.infer(column, [cells[column.idx] for cells in reaching])
         yield from self._source.blocks(self._events(rows))
 
     def _reader(self, lines: list[str], strict: bool = False) -> Any:
@@ -142,12 +188,16 @@ class _CsvFile:
         )
 
     def _rows(self, lines: list[str]) -> _Rows:
-        """Parse the complete rows and keep the lines of an incomplete last one."""
+        """Parse the open row and the complete rows after it, and keep the lines of an incomplete last one."""
+        first_line = self._line
+        if self._open_row:  # as one item, because it may have millions of lines
+            lines.insert(0, self._open_row.decode())
+            self._line += self._open_row.count(b"\n") - 1
         reader = self._reader([*lines, ""])  # only an open quote reads the extra line
         rows: _Rows = []
         start = 0
         while start < len(lines):
-            line = self._line + start
+            line = self._line + start if start else first_line
             try:
                 cells = next(reader)
                 if reader.line_num > len(lines):
@@ -160,11 +210,12 @@ class _CsvFile:
                 condition = f"the row up to line {self._line + reader.line_num - 1} is not valid CSV: {error}"
                 self._source.bad(line, EventError(condition, remedy="Check its quotes and line ends."))
             start = reader.line_num
-        self._line, self._open_row = self._line + start, "".join(lines[start:]).encode()
+        self._line = self._line + start if start else first_line
+        self._open_row = "".join(lines[start:]).encode()
         return rows
 
     def _fit(self, cells: list[str], line: int) -> bool:
-        """Pad a row to the header's width; return False if it is no event."""
+        """Return whether a row is an event."""
         names = self._dialect.columns
         if any(map(str.strip, cells[len(names) :])):
             error = EventError(
@@ -183,8 +234,9 @@ class _CsvFile:
             self._source.note(
                 f"line {line} has fewer fields than the header; the rest are missing.", "short row"
             )
-            cells += [""] * (len(names) - len(cells))
         for i in self._unnamed:
+            if i >= len(cells):
+                break
             if cells[i].strip():
                 self._source.note(
                     f"column {i + 1} has values but no name, and was ignored. Check --header-line."
@@ -193,11 +245,13 @@ class _CsvFile:
 
     def _events(self, rows: _Rows) -> Iterator[tuple[int, dict[str, Any]]]:
         columns, convert = self._cells.columns, self._cells.value
+        idxs, width = [column.idx for column in columns], len(self._dialect.columns)
         for line, cells in rows:
+            present = columns if len(cells) >= width else columns[: bisect_left(idxs, len(cells))]
             try:
                 event = {
                     column.name: value
-                    for column in columns
+                    for column in present
                     if (value := convert(column, cells[column.idx], line)) is not None
                 }
             except EventError as error:

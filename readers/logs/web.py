@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from pubsub_cluster.readers.columns import check_columns
+
 _QUOTED = r'"((?:[^"\\]|\\.)*+)"'
 _ACCESS = re.compile(
     r"(?:([\w.:-]+) )??([\w.:%-]+) (-|[A-Za-z_]\w*) (.{1,256}?) \[(\d\d/\w{3}/\d{4}:[\d:]{8} [+-]\d{4})\] "
@@ -43,7 +45,10 @@ class W3cParser:
         """Return a line's fields: none for a directive, and None if they do not fit ``#Fields``."""
         if line.startswith("#"):
             if line.startswith("#Fields:"):
-                self._names = line.lower().replace("(", "-").replace(")", "").split()[1:]
+                self._names = []  # the earlier names must not apply if these are refused
+                names = line.lower().replace("(", "-").replace(")", "").split()[1:]
+                check_columns(names)
+                self._names = names
             return {}
         values = line.split()
         if len(values) != len(self._names):  # IIS does not quote, but proxies do
