@@ -116,6 +116,8 @@ async def load_body(
         raise CallerError("the body is empty", remedy="Send a JSON array, or one subscription per line.")
     documents, duplicate_count = enumerate(documents_of(body, malformed_status=400)), 0
     while part := list(islice(documents, ITEMS_PER_REQUEST)):
+        if report.refused - duplicate_count > report.loaded + duplicate_count + INVALID_EXCESS_MAX:
+            raise _stopped(report, part[0][0])
         items, had_id, replaceable = {}, {}, set()
         for index, document in part:
             try:
@@ -140,8 +142,6 @@ async def load_body(
             duplicate_count += isinstance(
                 outcome[0], DuplicateIdError
             )  # a load may be sent again to finish it
-        if report.refused - duplicate_count > report.loaded + duplicate_count + INVALID_EXCESS_MAX:
-            raise _stopped(report, part[-1][0] + 1)
         await asyncio.sleep(0)  # a part without valid items has not yielded to other requests
     report.errors.sort(key=lambda error: error["index"])
     if report.errors and not report.loaded:

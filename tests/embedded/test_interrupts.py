@@ -6,6 +6,7 @@ import itertools
 import sys
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -108,6 +109,18 @@ def test_an_interrupted_match_leaves_no_misses(batch: bool) -> None:
         assert match() == ["x", "y", "new"], line
         line += 7
     assert line > 50
+
+
+# Python reports and drops an interrupt within a finalizer.
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_an_interrupted_save_leaves_no_other_file(tmp_path: Path) -> None:
+    engine, path = small_engine(), tmp_path / "rules"
+    engine.save(path)
+    line = 0
+    while is_interrupted(partial(engine.save, path), line):
+        assert list(tmp_path.iterdir()) == [path], line
+        line += 1
+    assert line > 50 and list(Engine.load(path)) == ["x", "y"]
 
 
 def test_wanting_names_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
