@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Sequence
+from itertools import compress
 from typing import Any, NamedTuple, TypeGuard
 
 import numpy as np
@@ -23,7 +24,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.catalogue.copy import copy_live_rows
+from pubsub_cluster.shm.catalogue.copy import GONE, copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy
 from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, rows_for
@@ -239,11 +240,11 @@ class SubscriptionTable:
         old, rows = self.registry, live_rows(self.reader.columns, counts.rows, version)
         ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
         store = self._new_store(room_rows)
-        copied, _ = copy_live_rows(self.reader.columns, counts, version, store)
+        copied, numbers = copy_live_rows(self.reader.columns, counts, version, store)
         reader = CatalogueReader.of(CatalogueWriter(store))
         attributes = {reader.attribute_name(number): number for number in range(copied.attributes)}
         catalogue = CatalogueWriter(store, copied, attributes)
-        catalogue.know_predicates(map(reader.predicate, range(copied.predicates)))
+        catalogue.know_predicates(compress(old.catalogue.predicates, (numbers.predicates != GONE).tolist()))
         catalogue.know_owners(map(reader.owner_name, range(copied.owners)))
         registry = Registry(catalogue, self.schema, old.limits)
         registry.linter.real_clock = old.linter.real_clock
