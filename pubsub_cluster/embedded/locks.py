@@ -11,6 +11,7 @@ import os
 import threading
 import time
 import weakref
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import NoReturn
 
@@ -51,7 +52,7 @@ class _Abandoned(AbstractContextManager[object]):
 
 
 class _Fork(threading.local):
-    held: tuple[Locks, ...] | list[Locks] = ()
+    held: Sequence[Locks] = ()
 
 
 _instances: weakref.WeakValueDictionary[int, Locks] = weakref.WeakValueDictionary()
@@ -74,18 +75,20 @@ def _before_fork() -> None:
             held.append(locks)
 
 
-def _release() -> None:
+def _in_parent() -> None:
     held, _fork.held = _fork.held, ()
     for locks in held:
         locks._state.release()
 
 
 def _in_child() -> None:
-    _release()
+    held, _fork.held = set(_fork.held), ()
     for locks in _all_locks():
         locks.saving = threading.Lock()
-        if locks._state.locked():
+        if locks in held or not locks._state.locked():
+            locks.state = locks._state = threading.Lock()  # the old one may have waiters that no longer exist
+        else:
             locks.state = _Abandoned()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_release, after_in_child=_in_child)
+os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
