@@ -190,6 +190,20 @@ def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
     assert sorted(found.reasons.values()) == [1, len(to_houston)]
 
 
+def test_raw_flights_are_joined_without_validation(spark: SparkSession) -> None:
+    from pubsub_cluster.pipeline.io.positions import BLOCK, INDEX
+    from pubsub_cluster.pipeline.prepare.flight_tables import JOINS
+    from pubsub_cluster.pipeline.prepare.flights import joined_flights
+
+    def row(names: Any) -> Any:
+        return spark.sql(f"SELECT {', '.join(f'1 AS {name}' for name in dict.fromkeys(names))}")
+
+    tables = {name: row([*keys.values(), *columns, BLOCK, INDEX]) for _, name, keys, columns in JOINS}
+    flights = row(ours for _, _, keys, _ in JOINS for ours in keys)
+    added = [prefix + name for prefix, _, _, columns in JOINS for name in columns]
+    assert joined_flights(flights, tables).first().asDict() == dict.fromkeys([*flights.columns, *added], 1)
+
+
 def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
     from pubsub_cluster.benchmarks.flights.dataset import flights_of_events, read_flights
