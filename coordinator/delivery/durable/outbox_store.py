@@ -136,6 +136,7 @@ class OutboxStore:
     state : OutboxState
         As of the last commit.
     health : StoreHealth
+        While writes fail, it has the error "the outbox of durable receivers could not be written".
 
     Raises
     ------
