@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.shm.files.packed_file import write_atomically
 from pubsub_cluster.system.fault_points import fault_point
 
 MARKS_FILE = "marks"
@@ -45,7 +46,7 @@ def read_marks(data_dir: Path) -> Marks:
         return Marks()
     except OSError as error:
         raise _unusable(path, error) from error
-    if not any(page):  # a crash while it was created
+    if page == bytes(MARKS_SIZE_BYTES):  # a power failure soon after an older release created it
         return Marks()
     stamp = page[: len(MARKS_STAMP)]
     if stamp not in (MARKS_STAMP, STAMP_WITHOUT_CHECKS) or len(page) < MARKS_SIZE_BYTES:
@@ -83,11 +84,12 @@ class Watermarks:
         for offset, value in zip(_OFFSETS, marks, strict=True):
             _MARK.pack_into(page, offset, value, ~value, value, ~value)
         try:
-            existed = self.path.exists()
-            with open(os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "r+b") as file:
+            if not self.path.exists():
+                write_atomically(self.path, bytes(page))
+            with self.path.open("r+b") as file:
                 stored = file.read()
-                if existed and not any(stored):
-                    log.warning("%s is empty: this start cannot check for lost commits", self.path)
+                if not any(stored):
+                    log.warning("%s is blank: this start cannot check for lost commits", self.path)
                 if stored != page:  # all marks are in one disk sector, so this write is atomic
                     file.seek(0)
                     file.write(page)

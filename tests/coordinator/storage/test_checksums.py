@@ -147,7 +147,7 @@ def test_watermarks_are_converted_and_survive_any_flipped_bit(tmp_path: Path) ->
         damaged[bit // 8] ^= 1 << bit % 8
         path.write_bytes(damaged)
         assert read_marks(tmp_path) == Marks(70, 5, 3, 0)
-    for damaged in (page[:100], page[:48] + bytes(32) + page[80:]):
+    for damaged in (b"", page[:100], page[:48] + bytes(32) + page[80:]):
         path.write_bytes(damaged)
         with pytest.raises(StoreError, match="damaged"):
             read_marks(tmp_path)
