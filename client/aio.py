@@ -11,7 +11,7 @@ import inspect
 import math
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from types import TracebackType
 from typing import Any, overload
@@ -140,30 +140,14 @@ class AsyncSession(Session):
         if instructions is not NOTHING and instructions.send:
             self._turn_soon()  # a send can consume the descriptor's edge
 
-    def _reopen(self) -> None:
-        self._detach()
-        super()._reopen()
-        if self._loop is not None:
-            self._loop.add_reader(self._transport.descriptor, self._take_turn)
-
-    def _open_records(self, facts: Mapping[str, Any]) -> None:
-        self._detach()
-        super()._open_records(facts)
-        if self._loop is not None:
-            self._loop.add_reader(self._transport.descriptor, self._take_turn)
-            self._turn_soon()
-
     def _close_transport(self) -> None:
-        self._detach()
+        if self._loop is not None and not self._loop.is_closed():
+            self._loop.remove_reader(self._transport.descriptor)
         super()._close_transport()
         if self._timer is not None:
             self._timer.cancel()
         for waiter in self._waiters:
             _set(waiter)
-
-    def _detach(self) -> None:
-        if self._loop is not None and not self._loop.is_closed():
-            self._loop.remove_reader(self._transport.descriptor)
 
 
 class AsyncClient(Calls):

@@ -85,8 +85,8 @@ class Client:
     publisher : str, optional
         Publisher name for batches. Defaults to one unique to this client.
     notified_by : {"auto", "pubsub", "unicast"}
-        How notifications arrive: by the cheapest transport (shared memory on the same host), by PUB/SUB
-        multicast, or by unicast only. Accounts always get unicast.
+        How notifications arrive: through shared memory on the local socket and otherwise by unicast, by
+        PUB/SUB multicast, or by unicast only. Accounts always get unicast.
     credentials : path or mapping, optional
         An account, as printed by ``pubsub-cluster account add --json`` or returned by `account_add`.
     token : str, optional

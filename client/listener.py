@@ -35,10 +35,12 @@ class NotificationQueue(deque[Notification]):
         super().__init__()
         self.queued_max = queued_max
         self._dropped_count = 0
+        self.lost_count = 0
 
     def put(self, notification: Notification) -> None:
         """Queue a notification, or count it as dropped if the queue is full."""
         if len(self) >= self.queued_max:
+            self.lost_count += 1
             self._dropped_count += 1 + notification.dropped
             return
         if self._dropped_count:
@@ -108,7 +110,22 @@ class BaseListener:
         """Notifications that have arrived and were not yet taken."""
         return len(self._queue)
 
-    def begin(self, source: Any, sequence: int) -> None:
+    def take_lost_count(self) -> int:
+        """Return how many notifications were lost since the last call. The cluster counts durable ones."""
+        count = self._queue.lost_count + self.ordering.lost_count
+        self._queue.lost_count = self.ordering.lost_count = 0
+        return count
+
+    @property
+    def interruptions(self) -> int:
+        """How often the listener may have missed notifications that `dropped` cannot count.
+
+        For a live one, that is when the coordinator restarts or the client is disconnected for over a minute.
+        For a durable one, it is when the cluster no longer has its receiver and creates it again.
+        """
+        return self.ordering.interruptions
+
+    def begin(self, source: Any, sequence: int, last: int | None = None) -> None:
         """Start or resume at `sequence`; see `ReorderBuffer.begin`."""
         for notification in self.ordering.begin(source, sequence):
             self._queue.put(notification)
@@ -118,12 +135,12 @@ class BaseListener:
         if self.ordering.passes(notification.sequence):
             self._queue.put(notification)
             return
-        for ready in self.ordering.take(notification, now_s):
+        for ready in self.ordering.take(notification):
             self._queue.put(ready)
 
     def tick(self, now_s: float) -> None:
-        """Give up gaps that have been open for too long."""
-        for ready in self.ordering.tick(now_s):
+        """Deliver what follows the gaps that are known to be losses."""
+        for ready in self.ordering.settle():
             self._queue.put(ready)
 
     def ended_by_cluster(self, why: str) -> None:

@@ -9,6 +9,7 @@ can run them directly. `aio` overrides both for asyncio.
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import time
@@ -17,6 +18,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mappi
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
+from pubsub_cluster.client.gaps import GapResolver
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
 from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
 from pubsub_cluster.client.transport.connection import (
@@ -33,19 +35,21 @@ from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMoni
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.language.errors import CallerError, ProtocolError, PubSubError
-from pubsub_cluster.protocol.messages import Buffer, Message, Op
+from pubsub_cluster.protocol.messages import MISSED_MAX, UNMATCHED, Buffer, Message, Op
 
 # How long to wait for a missing socket file, in case the cluster is starting.
 ABSENT_S = 1.0
 # `unlisten` is best effort: the cluster also drops listeners whose connection is gone.
 UNLISTEN_S = 1.0
-# How long a notification waits for an earlier one that may arrive by another transport.
-GAP_S_MAX = 0.1
+# How long a call waits for a new connection before it leaves its request to later calls.
+RECONNECT_WAIT_S = 0.6
 # More than can be in flight, so that every queued reply is read before a request times out.
 MESSAGES_PER_ROUND_MAX = 1_024
+INTERRUPTED = "Listeners may have missed an unknown number of notifications while they were disconnected."
 
 _Listener = TypeVar("_Listener", bound=BaseListener)
 _inherited: list[Transport] = []  # a forked process must neither use nor finalise its parent's sockets
+log = logging.getLogger("pubsub_cluster.client")
 
 
 class Session:
@@ -64,7 +68,8 @@ class Session:
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         if way not in DELIVERY_MODES:
             raise CallerError("unknown value for `notified_by`", seen=way, limit=list(DELIVERY_MODES))
-        self._way = way
+        # The ring is for this host, and PUB/SUB drops bursts that unicast delivers.
+        self._way = "unicast" if way == "auto" and str(endpoint).startswith("tcp://") else way
         self.endpoint = endpoint
         self.timeout_s = timeout_s
         self._login = login
@@ -78,11 +83,15 @@ class Session:
         self._transport = Transport(self.endpoint, self._login)
         self._listeners: dict[ListenKey, BaseListener] = {}
         self._listener_table = ListenerTable()
-        self._with_gaps: set[BaseListener] = set()
+        self._gaps = GapResolver(self._ask_about_gaps)
+        self._interrupted_at: int | None = None  # the connection for which that was logged
+        self._unreported_count = 0
+        self._report: Request | None = None
         self._callbacks = CallbackQueue()
         self._looked_s = -math.inf
         self._callback_count = 0
         self._checked_hello: dict[str, Any] | None = None
+        self._waited_after: dict[str, Any] | None = None
 
     def __enter__(self) -> None:
         """Begin a blocking call; `SharedSession` takes its lock here."""
@@ -145,7 +154,17 @@ class Session:
     async def send(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer] = ()) -> Request:
         """Send a request without waiting for its answer."""
         await self.hello()
-        request, instructions = self.connection.submit(op, fields, buffers, time.monotonic(), self.timeout_s)
+        start_s = time.monotonic()
+        if self._transport.is_lost and self._waited_after is not self.connection.hello:
+            # Perhaps long ago, and the caller may not come back to read the handshake. Once per outage.
+            self._waited_after = self.connection.hello
+            end_s = start_s + min(RECONNECT_WAIT_S, self.timeout_s / 2)
+            await self._pump(lambda: not (self._transport.is_lost or self.connection.is_reconnecting), end_s)
+            self._check_open()
+        return self._submit(op, fields, buffers, start_s)
+
+    def _submit(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], now_s: float) -> Request:
+        request, instructions = self.connection.submit(op, fields, buffers, now_s, self.timeout_s)
         self._do(instructions)
         return request
 
@@ -208,22 +227,20 @@ class Session:
         try:
             await self.ask(Op.LISTEN, listener.listen_fields)
         except BaseException:
-            self._listeners.pop(key, None)
+            self._drop(listener)
             if previous is not None:
                 self._listeners[key] = previous
+                self._listener_table.renew(self._listeners.values())
+                self.connection.set_listening(previous.listen_fields, True)
             raise
         if previous is not None:
             previous.closed = True
-        self.connection.set_listening(listener.listen_fields, True)
         return listener
 
     def acknowledge(self, number: int, sequence: int) -> None:
         """Send a durable receiver's acknowledgement without waiting for the reply."""
         if not self.closed:
-            fields = {"number": number, "sequence": sequence}
-            now_s = time.monotonic()
-            _, instructions = self.connection.submit(Op.ACKNOWLEDGE, fields, (), now_s, self.timeout_s)
-            self._do(instructions)
+            self._submit(Op.ACKNOWLEDGE, {"number": number, "sequence": sequence}, (), time.monotonic())
 
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""
@@ -312,23 +329,37 @@ class Session:
 
     def _turn(self) -> None:
         """Read messages before handling timeouts: replies may have queued up between calls."""
+        is_lost = self._transport.is_lost  # first, so that the connection's last messages are read
         for _ in range(MESSAGES_PER_ROUND_MAX):
             frames = self._transport.receive()
             if frames is None:
+                if is_lost:
+                    self.connection.lost(time.monotonic())
                 break
             self._do(self.connection.receive(frames, time.monotonic()))
-        self._take_records()
+        records = self._transport.records
+        if records is not None and records.readable:
+            self._take_records()
         now_s = time.monotonic()
         self._do(self.connection.tick(now_s))
-        for listener in list(self._with_gaps):
-            listener.tick(now_s)
-            self._note(listener)
+        if not self._gaps:
+            self._gaps.rest()
+        elif settled := self._gaps.tick(records, now_s):
+            self._take_records()
+            for listener in settled:
+                listener.tick(now_s)
+                self._note(listener)
+        if self._unreported_count and (self._report is None or self._report.finished):
+            missed, self._unreported_count = min(self._unreported_count, MISSED_MAX), 0
+            self._report = self._submit(Op.PING, {"missed": missed}, (), now_s)
+
+    def _ask_about_gaps(self, with_mark: bool) -> Request:
+        return self._submit(Op.PING, {"mark": True} if with_mark else {}, (), time.monotonic())
 
     def _wake_at_s(self) -> float:
         """Return when the next timer is due."""
-        times = [wake_s for one in self._with_gaps if (wake_s := one.ordering.wake_at_s) is not None]
         wake_s = self.connection.wake_at_s()
-        return min(times, default=math.inf) if wake_s is None else min([wake_s, *times])
+        return self._gaps.wake_at_s if wake_s is None else min(wake_s, self._gaps.wake_at_s)
 
     def _run_callbacks(self) -> None:
         """Run callbacks. The state must be consistent, because they may re-enter the client."""
@@ -341,9 +372,6 @@ class Session:
                 callback()
         self._callbacks.tell()
 
-    def _reopen(self) -> None:
-        self._transport.reopen()
-
     def _close_transport(self) -> None:
         self._transport.close()
 
@@ -353,7 +381,7 @@ class Session:
         if instructions.reconnect:
             if (refusal := self._transport.refusal()) is not None:
                 self.connection.refused(refusal, time.monotonic())
-            self._reopen()
+            self._transport.reopen()
         for frames in instructions.send:
             self._transport.send(frames)
         for header in instructions.listening:
@@ -362,6 +390,7 @@ class Session:
                 self._begin(listener, header)
         for header in instructions.invitations:
             if self._transport.records is not None:
+                self._take_records()  # joining gives up the groups of an older generation
                 self._transport.records.join(header)
         for header in instructions.notifications:
             listener = self._listeners.get(listen_key(header))
@@ -375,11 +404,10 @@ class Session:
                 self._note(listener)
 
     def _note(self, listener: BaseListener) -> None:
-        """Schedule a listener's gap timeout and callback after it has received something."""
-        if listener.ordering.has_gap:
-            self._with_gaps.add(listener)
-        elif self._with_gaps:
-            self._with_gaps.discard(listener)
+        """Follow a listener's gaps and schedule its callback after it has received something."""
+        self._gaps.note(listener)
+        if listener.owner != UNMATCHED:  # those are throttled on purpose
+            self._unreported_count += listener.take_lost_count()
         self._callbacks.note(listener)
 
     def _begin(self, listener: BaseListener, header: Mapping[str, Any]) -> None:
@@ -389,11 +417,19 @@ class Session:
         sequence = header.get("sequence")
         if not isinstance(sequence, int):
             raise ProtocolError("the answer to `listen` lacks a sequence", seen=dict(header))
-        listener.begin(source, sequence)
+        self._take_records()  # those of the previous numbering
+        interruptions = listener.interruptions
+        listener.begin(source, sequence, header.get("last"))
+        if listener.interruptions > interruptions and self._interrupted_at != self.connection.reconnect_count:
+            self._interrupted_at = self.connection.reconnect_count
+            log.warning(INTERRUPTED)
+        self.connection.set_listening(listener.listen_fields, True)
+        listener.number = None
         if header.get("records") is not None:
             self._open_records(reached_from(self.endpoint, header["records"]))
-            listener.number, listener.ordering.wait_s = header.get("number"), GAP_S_MAX
+            listener.number, listener.ordering.has_two_paths = header.get("number"), True
         self._listener_table.renew(self._listeners.values())
+        self._note(listener)
 
     def _open_records(self, facts: Mapping[str, Any]) -> None:
         if self._transport.open_records(facts, self._way):
@@ -401,10 +437,16 @@ class Session:
                 one.number = None
 
     def _take_records(self) -> None:
-        now_s = time.monotonic()
-        for record in self._transport.receive_records():
+        if (reader := self._transport.records) is None:
+            return
+        now_s, overruns = time.monotonic(), reader.overrun_count
+        for record in reader.receive():
             for listener in self._listener_table.hear(record, now_s):
                 self._note(listener)
+        if reader.overrun_count > overruns:  # no later notification may come to reveal the gap
+            self.connection.listen_again(
+                key for key, one in self._listeners.items() if one.number is not None
+            )
 
     def _check_open(self) -> None:
         self._follow_fork()

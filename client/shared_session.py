@@ -10,7 +10,7 @@ import os
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
@@ -92,6 +92,8 @@ class SharedSession(Session):
 
     def _wait(self, done: Callable[[], bool], timeout_s: float) -> None:
         turns = self._turns
+        if self._transport.readable:  # a send may have consumed the descriptor's edge
+            return
         if turns.watcher is not None:
             woken = threading.Event()
             turns.sleepers[woken] = done
@@ -117,11 +119,3 @@ class SharedSession(Session):
             next(iter(turns.sleepers)).set()
         elif self.closed or turns.watcher() or self._transport.readable:
             turns.wake_watcher()  # any use of the socket may have consumed its descriptor's edge
-
-    def _reopen(self) -> None:
-        self._turns.wake_watcher()
-        super()._reopen()
-
-    def _open_records(self, facts: Mapping[str, Any]) -> None:
-        self._turns.wake_watcher()
-        super()._open_records(facts)

@@ -89,7 +89,7 @@ class Fields(NamedTuple):
 
 REQUEST_FIELDS: dict[Op, Fields] = {
     Op.HELLO: Fields(frozenset({"client", "version"}), frozenset({"replies"})),
-    Op.PING: Fields(),
+    Op.PING: Fields(optional=frozenset({"mark", "missed"})),
     Op.SUBSCRIBE: Fields(frozenset({"items"}), frozenset({"retained"})),
     Op.UPDATE: Fields(frozenset({"items"})),
     Op.UNSUBSCRIBE: Fields(frozenset({"ids"})),
@@ -124,14 +124,14 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.HELLO: frozenset(
         {"cluster_id", "life", "version", "requests", "limits", "values_per_event_max", "schema"}
     ),
-    Op.PING: frozenset(),
+    Op.PING: frozenset({"position"}),
     Op.SUBSCRIBE: frozenset({"results", "version"}),
     Op.UPDATE: frozenset({"results", "version"}),
     Op.UNSUBSCRIBE: frozenset({"results", "version"}),
     Op.DESCRIBE: frozenset({"results"}),
     Op.LIST: frozenset({"items", "next", "version"}),
     Op.PUBLISH: frozenset({"event_count", "generation", "version", "match_count", "refused"}),
-    Op.LISTEN: frozenset({"owner", "durable", "number", "sequence", "records"}),
+    Op.LISTEN: frozenset({"owner", "durable", "number", "sequence", "last", "records"}),
     Op.UNLISTEN: frozenset(),
     Op.ACKNOWLEDGE: frozenset(),
     Op.FORGET: frozenset({"forgotten"}),
@@ -173,6 +173,8 @@ _ALWAYS = frozenset({"op", "request"})
 _OPS = {op.value: op for op in Op}
 INVITE_FIELDS = frozenset({"generation", "groups", "token"})
 NOTIFY_FIELDS = frozenset({"owner", "durable", "publisher", "batch_id", "dropped", "events", "ended"})
+MISSED_MAX = 1 << 32
+"""Lost notifications that one ``ping`` can report."""
 WINDOW_DEFAULT, WINDOW_MAX = 1_000, 100_000
 """Default and maximum number of unacknowledged notifications for a durable receiver."""
 

@@ -38,7 +38,7 @@ LIFE_SIZE_BYTES = 8
 
 _TOPIC = struct.Struct("<c8sIi")
 # On reconnect, a subscriber resends its topics in byte order; tokens must sort last.
-_WAKE, _WHOLE, _TOKEN = b"w", b"r", b"~"
+_MARK, _WAKE, _WHOLE, _TOKEN = b"m", b"w", b"r", b"~"
 
 
 class Entries(NamedTuple):
@@ -82,6 +82,16 @@ def wake_topic(life: bytes, generation: int, group: int) -> bytes:
 def whole_topic(life: bytes, generation: int, group: int) -> bytes:
     """Return the topic by which members of a group get the records themselves."""
     return _TOPIC.pack(_WHOLE, life, generation, group)
+
+
+def is_whole_topic(topic: bytes) -> bool:
+    """Return whether the messages of a topic are records, rather than positions."""
+    return topic[:1] == _WHOLE
+
+
+def mark_topic(life: bytes) -> bytes:
+    """Return the topic of the positions that are sent on request, behind all earlier records."""
+    return _MARK + life
 
 
 def token_topic(token: bytes) -> bytes:

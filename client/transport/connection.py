@@ -5,9 +5,10 @@ request first triggers a small ``hello`` probe:
 
 - The same coordinator incarnation replies: it is still working. The request is resent only after a second
   silent period, at most `RESENDS_MAX` times.
-- A new incarnation replies: pending requests are resent with their original ids, and listeners are registered
-  again.
-- No reply: the client reconnects and resends after the handshake, until each request's fixed deadline.
+- No reply: the probe is repeated. Over TCP, where a connection can die unnoticed, it is sent on a new one.
+
+When a connection ends, the client makes another and sends ``hello``. After the reply it resends the pending
+requests with their original ids, until each one's fixed deadline, and registers its listeners again.
 
 A ``busy`` error is backpressure: the request is resent after the delay that the cluster asks for, unless its
 deadline comes first.
@@ -17,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -48,6 +49,8 @@ from pubsub_cluster.protocol.multipart import REPLIES, parse_replies
 SILENCE_S = 2.0
 SILENCE_S_MAX = 30.0
 RESENDS_MAX = 3
+RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
+RELISTENS_IN_FLIGHT_MAX = 256  # well below the sockets' queue limits
 NO_REPLY_REMEDY = (
     "Is the cluster running? Check with `pubsub-cluster status` and the same --data. If it is only slow, "
     "increase timeout_s (--timeout on the command line)."
@@ -79,6 +82,7 @@ class Request:
     silent_checks: int = 0
     resend_count: int = 0
     resend_at_s: float | None = None
+    is_sent: bool = False
     crossed_restart: bool = False
     reply: Message | None = None
     error: PubSubError | None = None
@@ -114,7 +118,6 @@ class Connection:
     client_id : str
         Globally unique prefix for request ids.
     endpoint : str
-        For error messages only.
     silence_s : float
         Initial wait before an unanswered request triggers a probe; doubles up to `SILENCE_S_MAX`.
     """
@@ -126,9 +129,13 @@ class Connection:
         self._request_count = 0
         self._pending: dict[str, Request] = {}
         self._listening: dict[ListenKey, Mapping[str, Any]] = {}
-        self._relistens: dict[str, ListenKey] = {}
+        self._unregistered: deque[ListenKey] = deque()  # waiting for their turn to be registered again
+        self._relistens: dict[str, ListenKey] = {}  # by request id
+        self._after_hello: set[ListenKey] = set()
         self._probe_id: str | None = None
-        self._probe_due_s = 0.0
+        self._probed_at_s = self._probe_due_s = 0.0
+        self._is_lost = False
+        self._reconnect_pause_s = 0.0
         self._greeting_new_socket = False
         self._due_s = math.inf  # cached, to avoid scanning all requests on each tick
         self.finished: deque[Request] = deque()
@@ -146,6 +153,11 @@ class Connection:
         """Requests without an answer."""
         return len(self._pending)
 
+    @property
+    def is_reconnecting(self) -> bool:
+        """True from the end of a connection until the cluster has answered on a new one."""
+        return self._greeting_new_socket
+
     def submit(
         self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], now_s: float, timeout_s: float
     ) -> tuple[Request, Instructions]:
@@ -162,7 +174,8 @@ class Connection:
         self._pending[request_id] = request
         self._due(min(request.deadline_s, request.check_at_s))
         if self._greeting_new_socket:
-            return request, NOTHING
+            return request, self.probe(now_s)
+        request.is_sent = True
         return request, Instructions(send=[request.frames])
 
     def forget(self, request: Request) -> None:
@@ -175,6 +188,23 @@ class Connection:
             self._listening[listen_key(fields)] = fields
         else:
             self._listening.pop(listen_key(fields), None)
+            self.listen_errors.pop(listen_key(fields), None)
+
+    def listen_again(self, keys: Iterable[ListenKey]) -> None:
+        """Register these listeners again after the next ``hello``; the replies have their sequences."""
+        self._after_hello.update(keys)
+
+    def lost(self, now_s: float) -> None:
+        """Note that the connection has failed or ended; `tick` makes another after a pause."""
+        if self._is_lost:
+            return
+        self._is_lost = self._greeting_new_socket = True
+        self._probe_id = self._next_id()  # nothing will answer it
+        self._probe_due_s = now_s + self._reconnect_pause_s
+        self._due(self._probe_due_s)
+        self._reconnect_pause_s = min(
+            max(2 * self._reconnect_pause_s, RECONNECT_PAUSE_S_MIN), RECONNECT_PAUSE_S_MAX
+        )
 
     def probe(self, now_s: float) -> Instructions:
         """Send a ``hello`` probe unless one is in flight."""
@@ -209,8 +239,11 @@ class Connection:
             return self._on_probe_answer(message, now_s)
         request = self._pending.get(message.request)
         if request is None:
-            return self._on_stray(message)
+            self.stray_count += 1
+            return NOTHING
         self._on_answer(request, message, now_s)
+        if request.finished and request.request_id in self._relistens:
+            return _joined([self._on_relisten(request, now_s), _begun(message)])
         return _begun(message) if request.op is Op.LISTEN else NOTHING
 
     def tick(self, now_s: float) -> Instructions:
@@ -220,7 +253,7 @@ class Connection:
         instructions = Instructions()
         self._expire(now_s)
         if self._probe_id is not None and now_s >= self._probe_due_s:
-            self._reconnect(instructions, now_s)
+            self._probe_again(instructions, now_s)
         silent = False
         for request in self._pending.values():
             if request.resend_at_s is not None:
@@ -251,6 +284,7 @@ class Connection:
         """Fail the handshake, the pending requests and, if the credentials are at fault, the listeners."""
         self.hello_error = error
         self.close(error, now_s)
+        self._greeting_new_socket = True  # the listeners are registered again if the cluster relents
         if isinstance(error, AuthenticationError):
             self.listen_errors.update(dict.fromkeys(self._listening, error))
 
@@ -274,15 +308,23 @@ class Connection:
 
     def _new_probe(self, now_s: float) -> list[Buffer]:
         self._probe_id = self._next_id()
-        self._probe_due_s = now_s + self._silence_s
+        self._probed_at_s, self._probe_due_s = now_s, now_s + self._silence_s
         self._due(self._probe_due_s)
         return hello_frames(self._client_id, self._probe_id)
 
-    def _reconnect(self, instructions: Instructions, now_s: float) -> None:
-        self.reconnect_count += 1
-        self._greeting_new_socket = True
-        instructions.reconnect = True
-        instructions.send.append(self._new_probe(now_s))
+    def _probe_again(self, instructions: Instructions, now_s: float) -> None:
+        # A slow cluster keeps its connection: a new one would discard the notifications in transit.
+        is_silent = self.heard_at_s is None or self.heard_at_s <= self._probed_at_s
+        if self._is_lost or (is_silent and not self._endpoint.startswith("ipc://")):
+            self.reconnect_count += 1
+            self._is_lost, self._greeting_new_socket = False, True
+            instructions.reconnect = True
+            instructions.send.append(self._new_probe(now_s))
+            return
+        # The same id, so that a late answer to the earlier probe counts.
+        assert self._probe_id is not None
+        self._probed_at_s, self._probe_due_s = now_s, now_s + self._silence_s
+        instructions.send.append(hello_frames(self._client_id, self._probe_id))
 
     def _on_answer(self, request: Request, message: Message, now_s: float) -> None:
         if message.op == REPLY:
@@ -320,36 +362,47 @@ class Connection:
         self.greeted_at_s = now_s
         new_life = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
         new_place = new_life or self._greeting_new_socket
-        self._greeting_new_socket = False
-        instructions = Instructions()
+        self._greeting_new_socket, self._reconnect_pause_s = False, 0.0
         if new_place:
-            self._listen_again(instructions)
+            for request_id in self._relistens:
+                self._pending.pop(request_id, None)
+            self._relistens.clear()
+            self._unregistered = deque(self._listening)
+        else:
+            self._unregistered.extend(self._after_hello)
+        self._after_hello.clear()
+        resent = []
         for request in self._pending.values():
-            request.crossed_restart |= new_life
+            request.crossed_restart |= new_life and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
-            again = request.silent_checks >= 2 and request.resend_count < RESENDS_MAX
-            if not waits_on_purpose and (new_place or again):
+            may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
+            if not waits_on_purpose and (new_place or (request.silent_checks >= 2 and may_resend)):
                 request.resend_count += not new_place
-                request.resend_at_s = None
+                request.resend_at_s, request.is_sent = None, True
                 self._await_answer(request, now_s)
-                instructions.send.append(request.frames)
-        return instructions
+                resent.append(request.frames)
+        # Listeners first, so that they hear the matches of the resent batches.
+        return Instructions(send=self._next_listens(now_s) + resent)
 
-    def _listen_again(self, instructions: Instructions) -> None:
-        self._relistens.clear()
-        for key, fields in self._listening.items():
-            request_id = self._next_id()
-            self._relistens[request_id] = key
-            instructions.send.append(request_frames(Op.LISTEN, request_id, fields))
+    def _next_listens(self, now_s: float) -> list[list[Buffer]]:
+        """Return the next `listen` requests. They have no deadline: a listener is never given up."""
+        messages = []
+        while self._unregistered and len(self._relistens) < RELISTENS_IN_FLIGHT_MAX:
+            key = self._unregistered.popleft()
+            if key in self._listening:
+                request, instructions = self.submit(Op.LISTEN, self._listening[key], (), now_s, math.inf)
+                self._relistens[request.request_id] = key
+                messages += instructions.send
+        return messages
 
-    def _on_stray(self, message: Message) -> Instructions:
-        key = self._relistens.pop(message.request, None)
-        if key is None:
-            self.stray_count += 1
-            return NOTHING
-        if message.op == ERROR:
-            self.listen_errors[key] = _error_of(message)
-        return _begun(message)
+    def _on_relisten(self, request: Request, now_s: float) -> Instructions:
+        key = self._relistens.pop(request.request_id)
+        if request.error is None:
+            self.listen_errors.pop(key, None)
+        elif key in self._listening:
+            self.listen_errors[key] = request.error
+            self.listen_again([key])
+        return Instructions(send=self._next_listens(now_s))
 
     def _await_answer(self, request: Request, now_s: float) -> None:
         request.silent_checks = 0

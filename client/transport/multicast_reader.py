@@ -1,7 +1,7 @@
 """Receives multicast records (`protocol.multicast`) for the groups of this client's owners.
 
-On the cluster's host, records are read from the shared-memory ring, and PUB/SUB messages carry only its write
-position. On other hosts, or on request, the messages carry the records.
+By default, records are read from the shared-memory ring, and PUB/SUB messages carry only its write position.
+On request, the messages carry the records.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from pubsub_cluster.protocol.multicast import (
     LIFE_SIZE_BYTES,
     RECORD_SIZE_BYTES_MAX,
     Record,
+    is_whole_topic,
+    mark_topic,
     token_topic,
     wake_topic,
     whole_topic,
@@ -28,8 +30,7 @@ from pubsub_cluster.protocol.tcp import configure_tcp
 MESSAGES_QUEUED_MAX = 1_000
 MESSAGES_PER_TURN_MAX = 1_024
 DELIVERY_MODES = ("auto", "pubsub", "unicast")
-"""Values of `notified_by`: the cheapest transport, PUB/SUB multicast, or unicast only."""
-_WAKE = b"w"
+"""Values of `notified_by`: the ring where possible and otherwise unicast, PUB/SUB multicast, or unicast."""
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
 log = logging.getLogger("pubsub_cluster.client")
 
@@ -52,7 +53,11 @@ class MulticastReader:
     Attributes
     ----------
     ring : RingReader or None
-        None: records come as messages.
+        None: records come as messages, or not at all.
+    takes_messages : bool
+    position : int
+        The highest ring position that a message has named. Earlier messages have arrived or are lost.
+    message_count : int
 
     Raises
     ------
@@ -63,11 +68,13 @@ class MulticastReader:
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], facts: Mapping[str, Any], way: str) -> None:
         self.facts = dict(facts)
         self.ring: RingReader | None = None
-        if way == "auto":
+        self.takes_messages = way == "pubsub"
+        self.position = self.message_count = 0
+        if not self.takes_messages:
             try:
                 self.ring = RingReader(facts["ring"])
             except OSError as error:
-                log.info("cannot map the broadcast ring, falling back to PUB/SUB: %s", error)
+                log.info("cannot map the broadcast ring, falling back to unicast: %s", error)
         self.socket: zmq.Socket[bytes] = context.socket(zmq.SUB)
         self.socket.setsockopt(zmq.LINGER, 0)
         self.socket.setsockopt(zmq.RCVHWM, MESSAGES_QUEUED_MAX)
@@ -76,6 +83,8 @@ class MulticastReader:
             self._life = bytes.fromhex(facts["topics"])
             if len(self._life) != LIFE_SIZE_BYTES:
                 raise ValueError(f"{len(self._life)} bytes")
+            if self.takes_messages:
+                self.socket.setsockopt(zmq.SUBSCRIBE, mark_topic(self._life))
             configure_tcp(self.socket, facts["endpoint"])
             self.socket.connect(facts["endpoint"])
         except (zmq.ZMQError, KeyError, TypeError, ValueError) as error:
@@ -101,7 +110,9 @@ class MulticastReader:
             raise ProtocolError(
                 "a multicast invitation has a missing or invalid field", seen=repr(error)
             ) from None
-        topic = whole_topic if self.ring is None else wake_topic
+        if self.ring is None and not self.takes_messages:
+            return  # the socket drops bursts that unicast would deliver
+        topic = whole_topic if self.takes_messages else wake_topic
         before = self._topics.get(generation, set())
         topics = {topic(self._life, generation, group) for group in groups}
         for one in topics - before:
@@ -121,21 +132,31 @@ class MulticastReader:
         """True when `receive` has something to take in."""
         return int(self.socket.getsockopt(EVENTS)) & READABLE != 0
 
+    @property
+    def overrun_count(self) -> int:
+        """How often records in the ring were overwritten before they were read."""
+        return 0 if self.ring is None else self.ring.lapped_count
+
     def receive(self) -> list[Record]:
         """Return the records that have come."""
         bodies: list[bytes] = []
-        end = 0
         for _ in range(MESSAGES_PER_TURN_MAX):
             if not self.readable:
                 break
             topic, body = self.socket.recv_multipart(zmq.NOBLOCK)
-            if topic[:1] == _WAKE:
-                end = max(end, int.from_bytes(body, "little"))
-            else:
+            self.message_count += 1
+            if is_whole_topic(topic):
                 bodies.append(body)
-        if self.ring is not None and end:
-            bodies += self.ring.read(end, frozenset().union(*self._wanted.values()))
+            else:
+                self.position = max(self.position, int.from_bytes(body, "little"))
+        if self.ring is not None:
+            bodies += self.ring.read(self.position, frozenset().union(*self._wanted.values()))
         return [Record(body) for body in bodies]
+
+    def reconnect(self) -> None:
+        """Replace the connection, so that no message from the old one can arrive any more."""
+        self.socket.disconnect(self.facts["endpoint"])
+        self.socket.connect(self.facts["endpoint"])
 
     def close(self) -> None:
         """Close the socket and the ring."""

@@ -1,7 +1,8 @@
 """Reorders an owner's notifications by sequence number and counts losses.
 
-Unicast and multicast messages can overtake each other. A gap that stays open too long counts as lost and is
-reported with the next notification. Duplicates and late arrivals are discarded. Does no I/O.
+Unicast and multicast messages can overtake each other, so a gap may still be filled. It counts as lost only
+once `client.gaps` has established that nothing more is in transit, and is then reported with the next
+notification. Duplicates are discarded. Does no I/O.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ from typing import Any
 
 from pubsub_cluster.client.notifications import Notification
 
-HELD_MAX = 10_000
-"""Notifications that wait for earlier ones; with more, the gap is given up."""
+HELD_MAX = 100_000
+"""Notifications that wait for earlier ones, as many as a listener queues; with more, the gap is given up."""
 
 
 class ReorderBuffer:
@@ -20,33 +21,37 @@ class ReorderBuffer:
 
     Attributes
     ----------
-    wait_s : float
-        How long a gap may stay open; 0 with a single transport, which preserves order.
+    has_two_paths : bool
+        False with a single transport, which preserves order: a gap is then a loss at once.
     repeated_count : int
-        Duplicates and late arrivals discarded.
+        Duplicates discarded.
+    lost_count : int
+    interruptions : int
+        How often the numbering started anew, so that losses in between cannot be counted.
     """
 
-    def __init__(self, wait_s: float = 0.0) -> None:
-        self.wait_s = wait_s
-        self.repeated_count = 0
+    def __init__(self, has_two_paths: bool = False) -> None:
+        self.has_two_paths = has_two_paths
+        self.repeated_count = self.lost_count = self.interruptions = 0
         self._source: Any = None
         self._next: int | None = None
         self._lost = 0
-        self._held: dict[int, tuple[Notification, float]] = {}  # with the time of arrival
+        self._held: dict[int, Notification] = {}
         self._order: list[int] = []  # a heap of the same sequences
+        self._sent_below = self._marked = -1
 
     def begin(self, source: Any, sequence: int) -> list[Notification]:
-        """Start or resume at `sequence`; return the held notifications that precede it.
+        """Start at `sequence` if `source`, which identifies the counter, is new; return what was held.
 
-        `source` identifies the sequence counter. Skipped numbers count as lost only if it is unchanged.
+        With the same source the numbering continues, and what is missing before `sequence` is a gap.
         """
-        same = source == self._source
-        ready = self._give_up_to(sequence if same else None)
-        if not same:
-            self._source, self._next = source, sequence
-        elif self._next is not None and sequence > self._next:
-            self._lost += sequence - self._next
-            self._next = sequence
+        if source == self._source:
+            self._sent_below = sequence
+            return self._ready(-1 if self.has_two_paths else sequence)
+        ready = [self._release() for _ in range(len(self._order))]
+        self.interruptions += self._source is not None
+        self._source, self._next = source, sequence
+        self._sent_below = self._marked = -1
         return ready
 
     def passes(self, sequence: int) -> bool:
@@ -56,7 +61,7 @@ class ReorderBuffer:
         self._next = sequence + 1
         return True
 
-    def take(self, notification: Notification, now_s: float) -> list[Notification]:
+    def take(self, notification: Notification) -> list[Notification]:
         """Add a notification; return those that are ready, in order."""
         sequence = notification.sequence
         if self._next is None:
@@ -64,47 +69,46 @@ class ReorderBuffer:
         if sequence < self._next or sequence in self._held:
             self.repeated_count += 1
             return []
-        if sequence == self._next and not self._held:
-            self._next += 1
-            return [self._with_loss(notification)]
-        self._held[sequence] = notification, now_s
+        self._held[sequence] = notification
         heapq.heappush(self._order, sequence)
-        return self.tick(now_s)
-
-    def tick(self, now_s: float) -> list[Notification]:
-        """Expire old gaps; return the notifications that are ready."""
-        ready: list[Notification] = []
-        while self._order:
-            first = self._order[0]
-            is_over = now_s >= self._held[first][1] + self.wait_s or len(self._order) > HELD_MAX
-            if first != self._next and not is_over:
-                break
-            ready.append(self._release())
-        return ready
+        return self._ready(-1 if self.has_two_paths else sequence)
 
     @property
     def has_gap(self) -> bool:
-        """True while something waits for an earlier notification."""
-        return bool(self._order)
+        """True while a notification that the cluster has numbered is neither here nor counted as lost."""
+        return bool(self._order) or (self._next is not None and self._next < self._sent_below)
 
-    @property
-    def wake_at_s(self) -> float | None:
-        """When to call `tick`, if nothing comes before; None: nothing is held."""
-        return self._held[self._order[0]][1] + self.wait_s if self._order else None
+    def mark(self) -> None:
+        """Remember the present gaps: the cluster has already sent or dropped what they lack."""
+        self._marked = max([self._sent_below, *self._order])
 
-    def _give_up_to(self, sequence: int | None) -> list[Notification]:
+    def settle(self) -> list[Notification]:
+        """Count the marked gaps as lost; return the notifications that are ready."""
+        return self._ready(self._marked)
+
+    def _ready(self, complete_to: int) -> list[Notification]:
         ready: list[Notification] = []
-        while self._order and (sequence is None or self._order[0] < sequence):
-            ready.append(self._release())
-        return ready
+        order = self._order
+        while True:
+            if order and (order[0] == self._next or order[0] <= complete_to or len(order) > HELD_MAX):
+                ready.append(self._release())
+            elif self._next is not None and self._next < complete_to:
+                self._skip_to(complete_to)
+            else:
+                return ready
+
+    def _skip_to(self, sequence: int) -> None:
+        assert self._next is not None
+        self._lost += sequence - self._next
+        self.lost_count += sequence - self._next
+        self._next = sequence
 
     def _release(self) -> Notification:
         """Return the first that is held; what lies before it is lost."""
         sequence = heapq.heappop(self._order)
-        assert self._next is not None
-        self._lost += sequence - self._next
+        self._skip_to(sequence)
         self._next = sequence + 1
-        return self._with_loss(self._held.pop(sequence)[0])
+        return self._with_loss(self._held.pop(sequence))
 
     def _with_loss(self, notification: Notification) -> Notification:
         lost, self._lost = self._lost, 0

@@ -43,7 +43,7 @@ class RingReader:
     def __init__(self, facts: Mapping[str, Any]) -> None:
         try:
             name, size = str(facts["segment"]), int(facts["size_bytes"])
-            self._data_offset, end_offset = int(facts["data_offset"]), int(facts["end_offset"])
+            self._data_offset, self._end_offset = int(facts["data_offset"]), int(facts["end_offset"])
         except (KeyError, TypeError, ValueError) as error:
             raise ProtocolError(
                 "the broadcast ring description has a missing or invalid field", seen=repr(error)
@@ -59,24 +59,35 @@ class RingReader:
             raise ProtocolError("the broadcast ring is smaller than its declared size", seen=len(self._map))
         self.size_bytes = size
         # Starting at the current end misses nothing: this reader's records are written after it joins.
-        self.position = int.from_bytes(self._map[end_offset : end_offset + 8], "little")
+        self.position = self._hinted_end()
         self.lapped_count = 0
 
     def read(self, end: int, wanted: Set[tuple[int, int]]) -> list[bytes]:
-        """Return the records up to position `end` whose (generation, group) is in `wanted`."""
+        """Return the new records whose (generation, group) is in `wanted`.
+
+        `end` is a position from a message, so all before it is written. Reading continues as far as the
+        ring's own hint proves right, because the message about the last records may have been dropped.
+        """
         found: list[bytes] = []
-        while self.position < end:
-            step = self._step(end, wanted, found)
-            if step is None:
-                self.lapped_count += 1
-                self.position = end
-            else:
+        last = max(end, self._hinted_end())
+        while self.position < last:
+            if (step := self._step(last, wanted, found)) is not None:
                 self.position += step
+            elif self.position < end or last - self.position > self.size_bytes:
+                self.lapped_count += 1
+                self.position = end if self.position < end else last
+            else:
+                break
         return found
 
     def close(self) -> None:
         """Unmap the ring."""
         self._map.close()
+
+    def _hinted_end(self) -> int:
+        # One aligned load; a copy byte by byte could mix two values.
+        with memoryview(self._map) as view:
+            return view[self._end_offset : self._end_offset + 8].cast("Q")[0]
 
     def _step(self, end: int, wanted: Set[tuple[int, int]], found: list[bytes]) -> int | None:
         """Read one record; return the bytes to advance, or None if it was overwritten."""

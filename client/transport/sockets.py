@@ -1,7 +1,10 @@
 """The client's sockets: a reopenable DEALER for requests and an optional SUB for multicast.
 
-Only `wait` blocks, with a timeout. A message is dropped if the send queue is full. `connection` resends
-unanswered requests, so a full queue and a lost connection are handled alike.
+A DEALER makes only one connection. If ZeroMQ reconnected by itself, the client would not know that its
+listeners are gone, or which messages were lost in between. `is_lost` says when to `reopen`.
+
+Only `wait` blocks, with a timeout. A message is dropped if the send queue is full; `connection` resends
+unanswered requests.
 """
 
 from __future__ import annotations
@@ -10,16 +13,17 @@ import errno
 import os
 import select
 import time
+import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import zmq
+from zmq.utils.monitor import recv_monitor_message
 
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.language.errors import AuthenticationError, CallerError
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
-from pubsub_cluster.protocol.multicast import Record
 from pubsub_cluster.protocol.tcp import configure_tcp
 
 QUEUED_MESSAGES_MAX = 1_000
@@ -28,6 +32,9 @@ NOT_LAST = int(zmq.NOBLOCK) | int(zmq.SNDMORE)
 LAST = int(zmq.NOBLOCK)
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
 HANDSHAKE_REFUSED = zmq.EVENT_HANDSHAKE_FAILED_AUTH | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
+CONNECTION_ENDED = zmq.EVENT_DISCONNECTED | zmq.EVENT_CONNECT_RETRIED
+# Twelve days. With reconnection turned off (-1), ZeroMQ would discard the unread messages at a disconnect.
+RECONNECT_INTERVAL_MS = (1 << 30) - 1
 SELECT_DESCRIPTORS_MAX = 1_024
 COPIED_SIZE_BYTES_MAX = 1 << 19
 """Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
@@ -42,6 +49,11 @@ class Transport:
         ``ipc://...`` or ``tcp://...``. Connecting succeeds whether or not anything listens there.
     login : Login
 
+    Attributes
+    ----------
+    descriptor : int
+        Edge-triggered: readable when the state of a socket may have changed.
+
     Raises
     ------
     CallerError
@@ -50,17 +62,21 @@ class Transport:
 
     def __init__(self, endpoint: str, login: Login = NO_LOGIN) -> None:
         self._login = login
-        self._monitor: zmq.Socket[bytes] | None = None
         self._endpoint = endpoint
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        try:
-            self._socket = self._open()
-        except CallerError:
-            self._context.term()
-            raise
+        self._epoll = select.epoll()
+        self.descriptor = self._epoll.fileno()
         self.unsent_count = 0
         self.records: MulticastReader | None = None
-        self._both: select.epoll | None = None
+        # For a client that is never closed. Left to the garbage collector, the context could be finalised
+        # before its sockets and wait for them for ever; these attributes keep them all alive until then.
+        self._finalizer = weakref.finalize(self, _destroy, vars(self), os.getpid())
+        self._finalizer.atexit = False  # other exit handlers may still use the client
+        try:
+            self._open()
+        except CallerError:
+            self.close()
+            raise
 
     def open_records(self, facts: Mapping[str, Any], way: str) -> bool:
         """Open the multicast reader, replacing an outdated one; return whether a new one was opened.
@@ -74,15 +90,13 @@ class Transport:
             return False
         self._close_records()
         self.records = MulticastReader(self._context, facts, way)
-        self._watch_both()
+        self._watch(self.records.socket)
         return True
 
     def reopen(self) -> None:
         """Reconnect, discarding all queued messages."""
-        self._close(self._socket)
-        self._socket = self._open()
-        if self.records is not None:
-            self._watch_both()
+        self._close_dealer()
+        self._open()
 
     def send(self, frames: Sequence[Buffer]) -> None:
         """Queue a message; large buffers are not copied and must not change before their answer."""
@@ -108,33 +122,33 @@ class Transport:
             wait_for([self.descriptor], left_s)
         return True
 
-    @property
-    def descriptor(self) -> int:
-        """An edge-triggered descriptor that is readable when a socket's state may have changed."""
-        return self._descriptor if self._both is None else self._both.fileno()
-
     def receive(self) -> list[bytes] | None:
         """Return the next message, or None when none has arrived."""
-        return self._socket.recv_multipart(flags=LAST) if self._has_message() else None
-
-    def receive_records(self) -> list[Record]:
-        """Return the records that have come."""
-        return [] if self.records is None or not self.records.readable else self.records.receive()
+        return self._socket.recv_multipart(flags=LAST) if _has_message(self._socket) else None
 
     def close(self) -> None:
         """Close the sockets at once."""
         self._close_records()
-        self._close(self._socket)
-        self._context.term()
+        self._close_dealer()
+        self._finalizer()
 
     @property
     def readable(self) -> bool:
-        """True when a message or a record has arrived."""
-        return self._has_message() or (self.records is not None and self.records.readable)
+        """True when a message, a record or news of the connection has arrived."""
+        return (
+            _has_message(self._socket)
+            or _has_message(self._monitor)
+            or (self.records is not None and self.records.readable)
+        )
+
+    @property
+    def is_lost(self) -> bool:
+        """True once the connection has failed or ended. Messages from before may still be unread."""
+        return bool(self._events())
 
     def refusal(self) -> AuthenticationError | None:
         """Return the error if the cluster has refused this socket's handshake."""
-        if self._monitor is None or not self._monitor.poll(0):
+        if not self._events() & HANDSHAKE_REFUSED or not self._endpoint.startswith("tcp://"):
             return None
         return AuthenticationError(
             "the cluster does not accept this key" if self._login.options else "the cluster requires a key",
@@ -142,58 +156,63 @@ class Transport:
             remedy="Give the output of `pubsub-cluster account add --json` (--credentials FILE).",
         )
 
-    def _close(self, socket: zmq.Socket[bytes]) -> None:
-        if self._monitor is not None:
-            socket.disable_monitor()
-            self._monitor.close(linger=0)
-        socket.close(linger=0)
+    def _events(self) -> int:
+        while _has_message(self._monitor):
+            self._events_seen |= int(recv_monitor_message(self._monitor)["event"])
+        return self._events_seen
 
-    def _has_message(self) -> bool:
-        return int(self._socket.getsockopt(EVENTS)) & READABLE != 0
-
-    def _watch_both(self) -> None:
-        """Combine both sockets' descriptors into one epoll descriptor."""
-        assert self.records is not None
-        if self._both is not None:
-            self._both.close()
-        self._both = select.epoll(2)
-        for descriptor in (self._descriptor, int(self.records.socket.getsockopt(zmq.FD))):
-            self._both.register(descriptor, select.EPOLLIN)
+    def _watch(self, socket: zmq.Socket[bytes]) -> None:
+        self._epoll.register(socket.fileno(), select.EPOLLIN)
 
     def _close_records(self) -> None:
-        if self.records is not None and self._both is not None:
-            self._both.close()
+        if self.records is not None:
+            self._epoll.unregister(self.records.socket.fileno())
             self.records.close()
-        self.records = self._both = None
+        self.records = None
 
-    def _open(self) -> zmq.Socket[bytes]:
+    def _close_dealer(self) -> None:
+        self._socket.disable_monitor()
+        for socket in (self._monitor, self._socket):
+            self._epoll.unregister(socket.fileno())
+            socket.close(linger=0)
+
+    def _open(self) -> None:
         socket: zmq.Socket[bytes] = self._context.socket(zmq.DEALER)
+        monitor: zmq.Socket[bytes] = self._context.socket(zmq.PAIR)
+        self._socket, self._monitor, self._events_seen = socket, monitor, 0
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.MAXMSGSIZE, REPLY_FRAME_SIZE_BYTES_MAX)
+        socket.setsockopt(zmq.RECONNECT_IVL, RECONNECT_INTERVAL_MS)
         for option, key in self._login.options.items():
             socket.setsockopt(option, key)
         if self._login.options:  # unguessable, so that no other client can take it over after a disconnect
             socket.setsockopt(zmq.ROUTING_ID, os.urandom(16).hex().encode())
-        if str(self._endpoint).startswith("tcp://"):
-            address = f"inproc://monitor-{os.urandom(8).hex()}"
-            socket.monitor(address, HANDSHAKE_REFUSED)
-            self._monitor = self._context.socket(zmq.PAIR)
-            self._monitor.setsockopt(zmq.RCVHWM, 0)  # a full monitor would block the I/O thread
-            self._monitor.connect(address)
+        address = f"inproc://monitor-{os.urandom(8).hex()}"
+        socket.monitor(address, HANDSHAKE_REFUSED | CONNECTION_ENDED)
+        monitor.connect(address)
+        self._watch(socket)
+        self._watch(monitor)
         try:
             configure_tcp(socket, self._endpoint)
             socket.connect(self._endpoint)
         except (zmq.ZMQError, TypeError) as error:
-            self._close(socket)
             raise CallerError(
                 f"invalid endpoint: {error}",
                 seen=self._endpoint,
                 remedy="Write ipc:///path/to/client.sock or tcp://host:port; `start` and `status` print it.",
             ) from None
-        self._descriptor = int(socket.getsockopt(zmq.FD))
-        return socket
+
+
+def _destroy(attributes: dict[str, Any], pid: int) -> None:
+    attributes["_epoll"].close()
+    if pid == os.getpid():
+        attributes["_context"].destroy(linger=0)
+
+
+def _has_message(socket: zmq.Socket[bytes]) -> bool:
+    return int(socket.getsockopt(EVENTS)) & READABLE != 0
 
 
 def wait_for(descriptors: list[int], timeout_s: float) -> list[int]:
@@ -207,6 +226,6 @@ def wait_for(descriptors: list[int], timeout_s: float) -> list[int]:
     try:
         return select.select(descriptors, (), (), timeout_s)[0]
     except OSError as error:
-        if error.errno != errno.EBADF:  # another thread may have replaced the socket
+        if error.errno != errno.EBADF:  # another thread may have closed the client
             raise
         return []

@@ -65,12 +65,12 @@ class Dispatcher:
         self.durable: DurableService | None = None
         self.sent = 0
         self.dropped = 0
-        self._swept_at_s = 0.0
+        self._now_s = self._swept_at_s = 0.0
 
     @property
     def active(self) -> bool:
-        """Whether there are any listeners or durable receivers."""
-        return self.listeners.count > 0 or self.keeps
+        """Whether there are any listeners, present or expected back, or durable receivers."""
+        return self.listeners.has_owners or self.keeps
 
     @property
     def keeps(self) -> bool:
@@ -118,7 +118,9 @@ class Dispatcher:
 
     def tick(self, now_s: float) -> None:
         """Run multicast timers and periodically remove disconnected listeners."""
+        self._now_s = now_s
         self.multicast.tick(now_s)
+        self.listeners.expire(now_s)
         if now_s - self._swept_at_s >= KEEP_ALIVE_S:
             self._swept_at_s = now_s
             self.sweep()
@@ -234,9 +236,10 @@ class Dispatcher:
         frames = notify_frames({**notified, **fields})
         try:
             accepted = self._send(listener.identity, frames)
-        except ConnectionError:
+        except ConnectionError:  # it may have closed on purpose; if not, it reports the loss when it is back
+            self.listeners.expect_back(listener.owner, self._now_s)
             self.unlisten(listener.identity, listener.owner)
-            accepted = False
+            return
         if not body:
             return
         if accepted:

@@ -1,4 +1,4 @@
-"""Requests of listeners: listen, unlisten, acknowledge and forget."""
+"""Requests of listeners: listen, unlisten, acknowledge, forget, and the ping that settles losses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.tenants import DEFAULT_SCOPE
 from pubsub_cluster.language.values import check_name
-from pubsub_cluster.protocol.messages import Message, Op
+from pubsub_cluster.protocol.access import Role
+from pubsub_cluster.protocol.messages import MISSED_MAX, Message, Op
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -24,6 +25,18 @@ class ListenHandler:
     config: ClusterConfig
     delivery: Dispatcher
     durable: DurableService
+    missed_count: int = 0  # live notifications that listeners have reported as lost, wherever that happened
+
+    def ping(self, header: dict[str, Any], who: Principal) -> Reply:
+        """Count the losses that a listener reports, and send the mark that it asks for."""
+        missed = header.get("missed", 0)
+        if type(missed) is not int or not 0 <= missed <= MISSED_MAX:
+            raise ProtocolError("`missed` must be a count of notifications", seen=missed, limit=MISSED_MAX)
+        if Role.SUBSCRIBER in who.roles:
+            self.missed_count += missed
+        if header.get("mark") is True and _may_take_records(who):
+            return Reply({"position": self.delivery.multicast.mark()})
+        return Reply({})
 
     def answer(self, identity: bytes, message: Message, op: Op, who: Principal) -> Reply | None:
         """Return the reply, or None if it is sent later, once the change is durable."""
@@ -36,11 +49,8 @@ class ListenHandler:
         owner = who.stored_owner(self._name(header.get("owner"), "owner"))
         if header.get("durable") is None and op is not Op.FORGET:
             if op is Op.LISTEN:
-                # A multicast record shows its event and matches to every reader, so accounts get unicast.
-                takes_records = (
-                    header.get("records") is True and who.account is None and who.scope == DEFAULT_SCOPE
-                )
-                return Reply(delivery.listen(identity, owner, time.monotonic(), takes_records))
+                by_records = header.get("records") is True and _may_take_records(who)
+                return Reply(delivery.listen(identity, owner, time.monotonic(), by_records))
             delivery.unlisten(identity, owner)
             return Reply({})
         fields: dict[str, Any] | None = {}
@@ -70,3 +80,8 @@ class ListenHandler:
 
     def _name(self, value: Any, what: str) -> str:
         return check_name(value, what=what, limits=self.config.limits, error=ProtocolError)
+
+
+def _may_take_records(who: Principal) -> bool:
+    """Return whether multicast is allowed: a record shows its event and matches to every reader."""
+    return who.account is None and who.scope == DEFAULT_SCOPE

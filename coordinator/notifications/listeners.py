@@ -4,6 +4,9 @@ An owner with listeners has a number and a sequence counter, which lets receiver
 path. Numbers are reused as late as possible, because multicast messages identify owners by number and a stale
 connection may still receive them. The sequence continues across reuse, so (number, sequence) is unique until
 the coordinator restarts.
+
+When a connection vanishes, its owners' notifications are still numbered for a while, so that a client that
+reconnects learns how many it has missed.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 LISTENERS_MAX = 10_000
 NUMBERS_MIN = 1 << 16
 """Numbers allocated before any is reused; reuse is oldest first."""
+ABSENCE_S_MAX = 60.0
 NO_OWNER = -1
 """The number of an owner without listeners."""
 _UNKNOWN = -2
@@ -81,6 +85,7 @@ class Listeners:
         self._by_owner: dict[str, ListenedOwner] = {}
         self._by_number: list[ListenedOwner | None] = []
         self._free_numbers: deque[int] = deque()
+        self._absent: dict[str, float] = {}  # owners whose connection has vanished, with when; oldest first
         self._tenant_counts: Counter[str] = Counter()
         self.count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
@@ -98,6 +103,11 @@ class Listeners:
     def is_full(self) -> bool:
         """Whether the listener limit is reached."""
         return self.count >= LISTENERS_MAX
+
+    @property
+    def has_owners(self) -> bool:
+        """Whether any owner's notifications are numbered."""
+        return bool(self._by_owner)
 
     def heard(self, number: int) -> ListenedOwner:
         """Return the owner that has a number now."""
@@ -144,6 +154,21 @@ class Listeners:
         self._leave(heard)
         return heard.number
 
+    def expect_back(self, owner: str, now_s: float) -> None:
+        """Keep a registered owner's number and sequence for `ABSENCE_S_MAX`, also without listeners."""
+        self._absent.pop(owner, None)
+        self._absent[owner] = now_s
+        self.expire(now_s)
+
+    def expire(self, now_s: float) -> None:
+        """Stop expecting the owners that have been absent for too long, or are too many."""
+        while self._absent:
+            owner, since_s = next(iter(self._absent.items()))
+            if now_s < since_s + ABSENCE_S_MAX and len(self._absent) <= LISTENERS_MAX:
+                return
+            del self._absent[owner]
+            self._leave(self._by_owner[owner])
+
     def keep(self, owner: str, on: bool) -> int:
         """Record whether an owner has durable receivers; return its number."""
         heard = self._by_owner.get(owner) or self._enter(owner)
@@ -162,7 +187,7 @@ class Listeners:
         return heard
 
     def _leave(self, heard: ListenedOwner) -> None:
-        if not heard.listeners and not self.is_kept[heard.number]:
+        if not (heard.listeners or self.is_kept[heard.number] or heard.owner in self._absent):
             del self._by_owner[heard.owner]
             self._by_number[heard.number] = None
             self._free_numbers.append(heard.number)

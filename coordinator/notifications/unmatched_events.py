@@ -41,7 +41,7 @@ class UnmatchedNotifier:
     def __init__(self, send: Callable[[bytes, list[Buffer]], bool]) -> None:
         self._send = send
         self._listeners: dict[bytes, Listener] = {}
-        self._sequence = 0
+        self._sequence = self._number = 0
         self._room = float(UNMATCHED_PER_S_MAX)
         self._room_at_s: float | None = None
         self.sent = 0
@@ -72,7 +72,7 @@ class UnmatchedNotifier:
                     limit_name="UNMATCHED_LISTENERS_MAX",
                 )
             self._listeners[identity] = Listener(identity, UNMATCHED)
-        return {"owner": UNMATCHED, "number": 0, "sequence": self._sequence}
+        return {"owner": UNMATCHED, "number": self._number, "sequence": self._sequence}
 
     def unlisten(self, identity: bytes) -> None:
         """Remove a listener; idempotent."""
@@ -143,6 +143,8 @@ class UnmatchedNotifier:
                 )
             except ConnectionError:
                 del self._listeners[listener.identity]
+                # Events are not numbered while nobody listens, so a client that returns must not count on it.
+                self._number += not self._listeners
                 continue
             if body:
                 listener.dropped = 0 if accepted else listener.dropped + len(body)

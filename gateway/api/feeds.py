@@ -92,7 +92,7 @@ class Feed:
             yield b"retry: %d\n\n" % RECONNECT_MS
             if position is None:
                 position = self.first
-                yield _gap(None)
+                yield gap_event(None)
             # With an id, a live reader can resume even before its first notification.
             yield sse({}, event="ready", id=None if self.is_durable else f"{self.name}-{position}")
             while position < self.end or self.last_event is None:
@@ -100,7 +100,7 @@ class Feed:
                     if self.is_durable:  # the cluster still has them
                         break
                     missed, position = self.first - position, self.first
-                    yield _gap(missed)
+                    yield gap_event(missed)
                 elif position < self.end:
                     position, events = self._take(position)
                     yield events
@@ -131,6 +131,7 @@ class Feed:
         return False
 
 
-def _gap(missed: int | None) -> bytes:
+def gap_event(missed: int | None) -> bytes:
+    """Return the event that reports missed notifications; None: their number is unknown."""
     metrics.GAPS.inc()
     return sse({"missed": missed}, event="gap")

@@ -18,7 +18,7 @@ import zlib
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, problem_event, sse
+from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, gap_event, problem_event, sse
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.callers import Caller
 from pubsub_cluster.language.errors import BusyError, CallerError, PubSubError
@@ -83,9 +83,14 @@ class Feeds:
         return feed
 
     async def _fill(self, feed: Feed, caller: Caller, listener: AsyncListener) -> None:
+        interruptions = 0
         try:
             while not _is_finished(feed, listener):
-                if (notification := await anext(listener, None)) is not None:
+                notification = await anext(listener, None)
+                if listener.interruptions > interruptions:
+                    interruptions = listener.interruptions
+                    feed.append(gap_event(None))
+                if notification is not None:
                     self._append(feed, notification)
                 elif listener.closed:
                     raise CallerError("a newer stream has taken over this receiver", status=409)

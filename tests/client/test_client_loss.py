@@ -20,6 +20,7 @@ from pubsub_cluster.language.errors import (
     ReplyTimeoutError,
 )
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
+from tests.support.clusters import wait_until
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames
 
 # -- time, loss, restarts --------------------------------------------------------------------------
@@ -61,12 +62,24 @@ def test_a_lost_request_is_sent_again_with_its_ids(cluster: FakeCluster, client:
 
 
 @pytest.mark.usefixtures("impatient")
-def test_a_silent_cluster_gets_a_new_connection(cluster: FakeCluster, client: Client) -> None:
+def test_a_slow_local_cluster_keeps_its_connection(cluster: FakeCluster, client: Client) -> None:
     client.ping()
-    connection = client._session.connection
-    cluster.script = lambda _, m: SILENT if connection.reconnect_count == 0 else None
+    before = len(cluster.seen)
+    cluster.script = lambda fake, _: SILENT if len(fake.seen) < before + 5 else None
     assert client.subscribe("TRUE", id="a").id == "a"
-    assert connection.reconnect_count > 0
+    assert client._session.connection.reconnect_count == 0
+
+
+def test_only_the_first_call_of_an_outage_waits_for_a_new_connection(
+    tmp_data_dir, client, monkeypatch
+) -> None:
+    with FakeCluster(tmp_data_dir):
+        client.ping()
+    wait_until(lambda: client._session._transport.is_lost, "the client can notice")
+    client.publish_soon([{"x": 0}])
+    wait_until(lambda: client._session._transport.is_lost, "the new connection has failed too")
+    monkeypatch.setattr(client._session, "_wait", lambda *_: pytest.fail("it waits again"))
+    client.publish_soon([{"x": 1}])
 
 
 def test_busy_is_waited_for(cluster: FakeCluster, client: Client) -> None:
@@ -165,7 +178,7 @@ def test_notifications_come_one_event_at_a_time(cluster: FakeCluster, client: Cl
     ]
     assert [(n.sequence, n.dropped) for n in got] == [(0, 0), (1, 0), (5, 3)]
     assert (got[0].owner, got[0].publisher, got[0].batch_id) == ("me", "p", "b")
-    assert cluster.ops() == ["listen", "unlisten"]
+    assert cluster.ops() == ["listen", "ping", "unlisten"], "the ping reports the loss"
 
 
 def test_a_listener_ends_when_its_time_is_up(cluster: FakeCluster, client: Client) -> None:

@@ -23,7 +23,6 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
 )
 from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
-from pubsub_cluster.coordinator.storage.store_health import LoggedCount
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.tenants import tenant_of, unqualified
@@ -69,17 +68,13 @@ class DurableService:
         on_kept: Callable[[int, StoreError | None], None],
     ) -> None:
         self._store = store
+        self.health = store.health
         self._on_owner = on_owner
         self._reply = reply
         self._on_kept = on_kept
         self.outbox = Outbox(bounds)
         receivers, state = store.receivers(), store.state
         self.outbox.restore(receivers, store.records(), state.last_receiver, state.forgotten_dropped)
-        self._drops = LoggedCount(
-            "durable_dropped",
-            "dropped %d durable notifications: a queue was full or a record was damaged",
-            sum(one.dropped for one in receivers) + sum(state.forgotten_dropped.values()),
-        )
         for receiver in self.outbox.receivers:
             on_owner(receiver.owner, True)
         self._asking: dict[int, list[tuple[bytes, str, int]]] = {}  # requests awaiting a receiver's commit
@@ -182,7 +177,7 @@ class DurableService:
                 self._sender.end(receiver, before, "taken_over")
         self._sender.wake(receiver)
         names = {"owner": unqualified(receiver.owner), "durable": receiver.name}
-        return {**names, "number": receiver.number, "sequence": receiver.acked + 1}
+        return {**names, "number": receiver.number, "sequence": receiver.acked + 1, "last": receiver.kept}
 
     # ---- publications --------------------------------------------------------------------------
 
@@ -302,7 +297,6 @@ class DurableService:
             self._sender.try_again()
             self._shrink()
             self._store.health.tick(now_s)
-            self._drops.update(self.outbox.dropped.total(), now_s)
         if now_s - self._swept_at_s >= SWEEP_S:
             self._swept_at_s = now_s
             self._sender.sweep()

@@ -15,7 +15,7 @@ import zmq
 from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
 from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, bind_gated
 from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.protocol.multicast import token_of, wake_topic, whole_topic
+from pubsub_cluster.protocol.multicast import is_whole_topic, mark_topic, token_of, wake_topic, whole_topic
 from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
 
 QUEUED_MESSAGES_MAX = 256
@@ -23,7 +23,7 @@ MESSAGE_SIZE_BYTES_MAX = 256 << 10
 """Largest record sent as a message. Stalled subscribers share at most 64 MiB of queued data."""
 SUBSCRIPTION_SIZE_BYTES_MAX = 256
 EVENTS_PER_TURN_MAX = 4_096
-_SUBSCRIBED, _WHOLE = 1, b"r"
+_SUBSCRIBED = 1
 
 
 class Broadcast:
@@ -78,7 +78,7 @@ class Broadcast:
             token = token_of(topic)
             if token is not None:
                 yield token, is_on
-            elif topic[:1] == _WHOLE:
+            elif is_whole_topic(topic):
                 (self._whole.add if is_on else self._whole.discard)(topic)
 
     def send(self, pieces: Sequence[bytes], generation: int, group: int) -> None:
@@ -112,6 +112,11 @@ class Broadcast:
         for generation, group in self._due:
             self._publish(wake_topic(self.life, generation, group), position)
         self._due.clear()
+
+    def mark(self) -> int:
+        """Send the ring's position behind all earlier records, and return it."""
+        self._publish(mark_topic(self.life), self.ring.position.to_bytes(8, "little"))
+        return self.ring.position
 
     def close_tcp(self) -> None:
         """Close the TCP port, which was bound last, and disconnect its subscribers."""

@@ -222,6 +222,10 @@ class Multicast:
         if self.broadcast is not None:
             self.broadcast.wake()
 
+    def mark(self) -> int:
+        """Tell the readers of messages that all records so far have been sent; return the mark's position."""
+        return 0 if self.broadcast is None else self.broadcast.mark()
+
     def close(self) -> None:
         """Close the transport."""
         if self.broadcast is not None:

@@ -15,7 +15,7 @@ SILENCE_S = 2.0
 
 
 def connected(life: str = "a") -> Connection:
-    connection = Connection("me", "ipc:///x", SILENCE_S)
+    connection = Connection("me", "tcp://host:1", SILENCE_S)
     greet(connection, connection.probe(0.0), life, 0.0)
     return connection
 
@@ -217,7 +217,7 @@ def test_strays_are_counted_and_dropped() -> None:
 
 
 def test_a_refused_greeting_is_the_answer_to_everything() -> None:
-    connection = Connection("me", "ipc:///x", SILENCE_S)
+    connection = Connection("me", "tcp://host:1", SILENCE_S)
     hello = parse_message(connection.probe(0.0).send[0])
     connection.receive(error_frames(hello.request, ProtocolError("another version")), 0.1)
     assert isinstance(connection.hello_error, ProtocolError)

@@ -135,6 +135,15 @@ def test_what_was_overwritten_under_the_reader_is_not_taken(ring: BroadcastRing)
     assert reader.read(end, ALL) == [b"y" * 100]
 
 
+def test_records_beyond_the_last_message_are_read_as_far_as_they_are_whole(ring: BroadcastRing) -> None:
+    reader = RingReader(ring.facts)
+    first, second, _ = (ring.write([letter * 100], 1, 0) for letter in (b"x", b"y", b"z"))
+    ring._data[second + FRAME.size] ^= 1  # not yet visible to this CPU
+    assert reader.read(first, ALL) == [b"x" * 100, b"y" * 100]
+    ring._data[second + FRAME.size] ^= 1
+    assert reader.read(first, ALL) == [b"z" * 100] and reader.lapped_count == 0
+
+
 def test_facts_that_are_none_are_refused(ring: BroadcastRing) -> None:
     for change in ({"segment": "../etc/passwd"}, {"size_bytes": 1 << 40}, {"size_bytes": None}):
         with pytest.raises(ProtocolError):

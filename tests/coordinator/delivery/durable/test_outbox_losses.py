@@ -86,7 +86,7 @@ def test_a_lost_record_is_counted_once_and_its_sequences_are_not_reused(
     with OutboxDriver(tmp_path) as outbox:
         assert [sequence for sequence, *_ in outbox.receive("ann")] == left
         assert (outbox.status()["dropped"], outbox.status()["damaged_records"]) == (2, 1)
-        assert "1 damaged or missing records" in caplog.text and "dropped 2 durable" in caplog.text
+        assert "1 damaged or missing records" in caplog.text
     with OutboxDriver(tmp_path) as outbox:
         outbox.publish("b4", [4])
         assert [sequence for sequence, *_ in outbox.receive("ann")] == [*left, 7]
@@ -119,9 +119,7 @@ def test_a_damaged_receiver_or_count_refuses_the_start(tmp_path: Path, damage: s
     assert "The file is damaged" in str(refused.value.remedy)
 
 
-def test_dropped_never_falls_and_is_logged_once_per_interval(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_dropped_never_falls(tmp_path: Path) -> None:
     owners = ("ann", qualified("acme", "bob"))
 
     def totals(outbox: OutboxDriver) -> list[int]:
@@ -132,7 +130,6 @@ def test_dropped_never_falls_and_is_logged_once_per_interval(
             outbox.create(owner)
         outbox.publish("b1", [1, 2, 3], owners)
         outbox.publish("b2", [4], owners[1:])
-        assert caplog.text.count("durable notifications") == 1
         outbox.forget(owners[1])
         assert totals(outbox) == [5, 2, 3, 0]
     with OutboxDriver(tmp_path) as outbox:

@@ -159,6 +159,7 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
     assert after.delivery.listeners.is_kept[number_of_ann] and after.delivery.listeners.count == 0
     assert after.publish("b1", 10, 11, owners=("ann", "bob")) == 0, "published again: it is kept already"
     assert after.desk.listen(b"e", "r", "ann", "a", 10) == {
+        "last": 3,
         "owner": "ann",
         "durable": "a",
         "number": number,

@@ -32,7 +32,6 @@ from tests.coordinator.delivery.test_dispatcher import Rows, merged_of
 
 OWNERS, CONNECTIONS, GROUPS = 4, 3, 3
 ROWS_OF_OWNER = 2
-FOR_EVER_S = 1e9
 """A gap is given up when all has been read: then it is a loss, and no haste of the reader."""
 CONNECTION = st.integers(0, CONNECTIONS - 1)
 OWNER = st.integers(0, OWNERS - 1)
@@ -143,7 +142,7 @@ class Delivering(RuleBasedStateMachine):
         if name in ear.orderings:
             return
         reply = self.desk.listen(ear.identity, name, self.now_s, takes_records=connection > 0)
-        ear.orderings[name] = ReorderBuffer(FOR_EVER_S if connection > 0 else 0.0)
+        ear.orderings[name] = ReorderBuffer(has_two_paths=connection > 0)
         ear.heard[name], ear.expected[name], ear.begun[name] = [], [], reply["sequence"]
         ear.numbers[reply["number"]] = name
         ear.take(name, ear.orderings[name].begin(reply["number"], reply["sequence"]))
@@ -237,14 +236,14 @@ class Delivering(RuleBasedStateMachine):
                 if told.sequence < ear.begun[told.owner]:
                     continue  # it was on its way before this listener was there
                 passes = ordering.passes(told.sequence)
-                ear.take(told.owner, [told] if passes else ordering.take(told, self.now_s))
+                ear.take(told.owner, [told] if passes else ordering.take(told))
 
     def read_push(self, ear: Ear, header: dict[str, Any]) -> None:
         if header["op"] == "invite":
             self.join(ear, header)
         elif header["owner"] in ear.orderings:
             for told in notifications_from_push(header):
-                ear.take(header["owner"], ear.orderings[header["owner"]].take(told, self.now_s))
+                ear.take(header["owner"], ear.orderings[header["owner"]].take(told))
 
     def join(self, ear: Ear, header: dict[str, Any]) -> None:
         generation, token = header["generation"], bytes.fromhex(header["token"])
@@ -262,7 +261,8 @@ class Delivering(RuleBasedStateMachine):
         self.read_pushes(self.ears.index(ear), len(ear.pushes))
         self.read_records(self.ears.index(ear), len(ear.records))
         for name, ordering in ear.orderings.items():
-            ear.take(name, ordering.tick(self.now_s + 2 * FOR_EVER_S))
+            ordering.mark()
+            ear.take(name, ordering.settle())
 
     def check(self, ear: Ear, name: str) -> None:
         """All that was heard was expected, in that order, and what lies between is counted."""

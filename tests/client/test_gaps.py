@@ -1,0 +1,61 @@
+"""A gap is a loss only after the cluster's reply, however long that takes."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from pubsub_cluster.client.gaps import MARK_SILENCE_S_MAX, GapResolver
+from pubsub_cluster.client.notifications import Notification
+from pubsub_cluster.client.transport.ordering import ReorderBuffer
+
+
+class Scene:
+    """A listener that has sequence 1 but not 0, and a resolver that has asked about it."""
+
+    def __init__(self, takes_messages):
+        self.ordering = ReorderBuffer(has_two_paths=True)
+        self.ordering.begin("life", 0)
+        self.ordering.take(Notification("o", "p", "b", 0, (), (), {}, 1, 0))
+        self.asked, self.reconnects = [], []
+        self.reader = SimpleNamespace(takes_messages=takes_messages, position=0, message_count=0)
+        self.reader.reconnect = lambda: self.reconnects.append(True)
+        self.resolver = GapResolver(self.ask)
+        self.resolver.note(self)
+        assert self.tick(0.0) == self.tick(self.resolver.wake_at_s) == []
+
+    def ask(self, with_mark):
+        self.asked.append(SimpleNamespace(with_mark=with_mark, finished=False, reply=None))
+        return self.asked[-1]
+
+    def answer(self, **header):
+        self.asked[-1].finished, self.asked[-1].reply = True, SimpleNamespace(header=header)
+
+    def tick(self, now_s):
+        return self.resolver.tick(self.reader, now_s)
+
+
+def test_time_alone_settles_nothing():
+    scene = Scene(takes_messages=False)
+    assert scene.tick(1e6) == [] and [one.with_mark for one in scene.asked] == [False]
+    scene.answer()
+    assert scene.tick(1e6) == [scene] and not scene.resolver
+    assert [note.dropped for note in scene.ordering.settle()] == [1]
+
+
+def test_a_request_that_fails_is_repeated():
+    scene = Scene(takes_messages=False)
+    scene.asked[0].finished = True
+    assert scene.tick(1.0) == scene.tick(2.0) == [] and len(scene.asked) == 2
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+def test_a_reader_of_messages_also_needs_the_mark_or_a_new_connection(arrives):
+    scene = Scene(takes_messages=True)
+    scene.answer(position=80)
+    assert scene.tick(1.0) == scene.tick(2.0) == [] and [one.with_mark for one in scene.asked] == [True] * 2
+    scene.answer(position=160)
+    scene.reader.position = 80 * arrives
+    assert scene.tick(1.0 + MARK_SILENCE_S_MAX) == [scene]
+    assert bool(scene.reconnects) != arrives

@@ -1,0 +1,100 @@
+"""A loopback TCP proxy that resets or stalls its connections, as load balancers and firewalls do."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+import threading
+from collections.abc import Iterator
+
+LOOPBACK = "127.0.0.1"
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+
+
+def free_port() -> int:
+    with socket.create_server((LOOPBACK, 0)) as probe:
+        return probe.getsockname()[1]
+
+
+class Proxy:
+    """Forwards `endpoint` to a port on loopback. Close it after use."""
+
+    def __init__(self, target: str) -> None:
+        self._target = LOOPBACK, int(target.rpartition(":")[2])
+        self._server = socket.create_server((LOOPBACK, 0))
+        self.endpoint = f"tcp://{LOOPBACK}:{self._server.getsockname()[1]}"
+        self._open: set[socket.socket] = set()
+        self._dead: set[socket.socket] = set()
+        self._flowing = threading.Event()
+        self._flowing.set()
+        self._is_down = False
+        self._thread = threading.Thread(target=self._accept, daemon=True)
+        self._thread.start()
+
+    def reset(self) -> None:
+        """Abort every connection; what is in transit is lost."""
+        for one in list(self._open):
+            with contextlib.suppress(OSError):
+                one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+                one.shutdown(socket.SHUT_RD)  # wakes its thread, which closes it
+
+    def black_hole(self) -> None:
+        """Discard whatever the present connections send from now on, without closing them."""
+        self._dead |= self._open
+
+    @contextlib.contextmanager
+    def down(self) -> Iterator[None]:
+        """Reset the connections and refuse new ones."""
+        self._is_down = True
+        self.reset()
+        try:
+            yield
+        finally:
+            self._is_down = False
+
+    @contextlib.contextmanager
+    def stalled(self) -> Iterator[None]:
+        """Hold back all data."""
+        self._flowing.clear()
+        try:
+            yield
+        finally:
+            self._flowing.set()
+
+    def close(self) -> None:
+        self._server.shutdown(socket.SHUT_RDWR)
+        self._thread.join()
+        self._server.close()
+        self._flowing.set()
+        self.reset()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                near, far = self._server.accept()[0], socket.socket()
+                if self._is_down or far.connect_ex(self._target):
+                    near.close()
+                    far.close()
+                    continue
+                self._open |= {near, far}
+                threading.Thread(target=self._forward, args=(near, far), daemon=True).start()
+
+    def _forward(self, near: socket.socket, far: socket.socket) -> None:
+        back = threading.Thread(target=self._copy, args=(far, near), daemon=True)
+        with near, far:
+            back.start()
+            self._copy(near, far)
+            back.join()
+            self._open -= {near, far}
+            self._dead -= {near, far}
+
+    def _copy(self, source: socket.socket, target: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 16):
+                self._flowing.wait()
+                if source not in self._dead:
+                    target.sendall(data)
+        with contextlib.suppress(OSError):
+            target.shutdown(socket.SHUT_RD)
