@@ -2,15 +2,18 @@
 
 The cluster sends a window of notifications and advances it on cumulative acknowledgements. Unacknowledged
 notifications are resent after a reconnect or restart. The client deduplicates these by sequence number, and
-republished events by (publisher, batch id, event index).
+republished events by (publisher, batch id, event index) and content.
 """
 
 from __future__ import annotations
 
+import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from types import TracebackType
 from typing import Any
+
+import msgspec
 
 from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener
 from pubsub_cluster.client.notifications import Notification
@@ -44,21 +47,26 @@ class AckTracker:
         self._acknowledged = 0  # acknowledged to the cluster
         self._open: deque[int] = deque()  # delivered but not yet processed
         self._lost = 0
-        self._keys: OrderedDict[tuple[str, str, int], None] = OrderedDict()
+        self._keys: OrderedDict[tuple[str, str, int, int], None] = OrderedDict()
 
     @property
     def unacknowledged_count(self) -> int:
         """How much of the window is used, including duplicates."""
         return self._next - 1 - self._acknowledged
 
-    def begin(self, number: int, sequence: int) -> None:
-        """Start or resume at `sequence`; the cluster regards everything before it as acknowledged."""
-        if number != self.number:  # a new or recreated receiver
+    def begin(self, number: int, sequence: int, last: int | None = None) -> bool:
+        """Start or resume at `sequence`, the first unacknowledged; return whether the receiver is new.
+
+        `last` is its last stored sequence, which reveals a replaced outbox that has reused the number.
+        """
+        is_new = number != self.number or (last is not None and last < self._next - 1)
+        if is_new:
             self.number = number
             self._next = sequence
             self._open.clear()
         self._next = max(self._next, sequence)
         self._acknowledged = sequence - 1
+        return is_new
 
     def hear(self, notification: Notification) -> Notification | None:
         """Return a notification with its `dropped` count set, or None for a duplicate.
@@ -73,7 +81,9 @@ class AckTracker:
             return None
         self._lost += sequence - self._next
         self._next = sequence + 1
-        key = (notification.publisher, notification.batch_id, notification.event_index)
+        # The cluster forgets a key in time, and a publisher may then use it for another event.
+        content = hash(msgspec.json.encode(notification.event))
+        key = (notification.publisher, notification.batch_id, notification.event_index, content)
         if key in self._keys:
             self.repeated_count += 1
             return None
@@ -121,6 +131,7 @@ class BaseDurableListener(BaseListener):
         self._by_hand = by_hand
         self._send_ack = say
         self._taken: Notification | None = None
+        self._taker: object = None  # the thread or task that is handling it
 
     @property
     def listen_fields(self) -> dict[str, Any]:
@@ -139,13 +150,13 @@ class BaseDurableListener(BaseListener):
                 self._taken = None
                 self._flush_acks(at_rest=False)
 
-    def begin(self, source: Any, sequence: int) -> None:
+    def begin(self, source: Any, sequence: int, last: int | None = None) -> None:
         """Start or resume at `sequence`; the last item of `source` is the receiver's number."""
-        number = source[-1]
-        if self.receipts.number not in (None, number):
+        had_begun = self.receipts.number is not None
+        if self.receipts.begin(source[-1], sequence, last) and had_begun:
             self._queue.clear()
             self._taken = None
-        self.receipts.begin(number, sequence)
+            self.ordering.interruptions += 1
         self._flush_acks(at_rest=True)  # a restart may have lost an acknowledgement
 
     def hear(self, notification: Notification, now_s: float) -> None:
@@ -190,18 +201,27 @@ class BaseDurableListener(BaseListener):
         if not self._queue:
             self._flush_acks(at_rest=True)
         self._taken = await super()._next()
+        self._taker = self._caller()
         return self._taken
 
     async def _end(self) -> None:
         if not self.closed:
-            if self._taken is not None and not self._by_hand:
+            if self._taken is not None and not self._by_hand and self._is_handled():
                 self.acknowledge()
             self._flush_acks(at_rest=True)
             self._queue.clear()
         await super()._end()
 
+    def _caller(self) -> object:
+        return threading.current_thread()
+
+    def _is_handled(self) -> bool:
+        """Return whether closing proves that the latest notification has been handled."""
+        return self.on_notification is None and self._taker is self._caller()
+
     def _flush_acks(self, at_rest: bool) -> None:
-        sequence = None if self.closed else self.receipts.due(at_rest)
+        # Also after `close`, for a handler that was still running then.
+        sequence = None if self._error is not None else self.receipts.due(at_rest or self.closed)
         if sequence is not None and self.receipts.number is not None:
             self._send_ack(self.receipts.number, sequence)
 
@@ -210,9 +230,9 @@ class DurableListener(BaseDurableListener, Listener):
     """Iterator over a durable receiver's notifications, from ``Client.listen(..., durable=name)``.
 
     A notification is acknowledged when the next is requested or the iterator is closed, but not when an
-    exception leaves its ``with`` block. With `by_hand`, call `acknowledge`. Unacknowledged notifications are
-    redelivered to the next listener of that name. Iteration raises `ClusterError` if another connection takes
-    the name or the receiver is removed.
+    exception leaves its ``with`` block, or another thread closes it meanwhile. With `by_hand`, call
+    `acknowledge`. Unacknowledged notifications are redelivered to the next listener of that name. Iteration
+    raises `ClusterError` if another connection takes the name or the receiver is removed.
     """
 
     def __exit__(
@@ -226,6 +246,14 @@ class DurableListener(BaseDurableListener, Listener):
 
 class AsyncDurableListener(BaseDurableListener, AsyncListener):
     """A `DurableListener` for ``async for``, returned by `AsyncClient.listen`."""
+
+    def _caller(self) -> object:
+        import asyncio  # the blocking client does without it
+
+        return asyncio.current_task()
+
+    def _is_handled(self) -> bool:
+        return self.task is None and super()._is_handled()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

@@ -46,6 +46,13 @@ class Talk:
         self.ended += 1
 
 
+def test_another_event_under_a_used_key_is_no_duplicate() -> None:
+    tracker = AckTracker(4)
+    tracker.begin(1, 1)
+    notes = [notification(at, "b")._replace(event={"n": n}) for at, n in enumerate([1, 1, 2], 1)]
+    assert [tracker.hear(note) for note in notes] == [notes[0], None, notes[2]]
+
+
 def test_one_is_acknowledged_when_the_next_is_asked_for() -> None:
     talk = Talk()
     talk.coming = [notification(1)]
