@@ -75,8 +75,8 @@ class ClusterConfig:
     task_timeout_s : float
         Seconds without a response after which a busy worker is restarted.
     worker_silence_s : float
-        Seconds without a heartbeat after which an idle worker is restarted. The effective timeout is the
-        larger of this value and `task_timeout_s`.
+        Seconds after which a frozen child process of any kind is replaced. An idle worker that runs but sends
+        no heartbeat is replaced after the larger of this value and `task_timeout_s`.
     self_check_rows : int
         Number of subscriptions against which one live event per second is rechecked by brute force, at low
         priority; 0 disables the check. Mismatches are logged and shown by ``status``.

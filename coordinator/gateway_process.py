@@ -1,4 +1,4 @@
-"""Starts the HTTP gateway, and restarts it when it exits.
+"""Starts the HTTP gateway, follows its heartbeat, and restarts it when it exits.
 
 The port is bound here, so that a bad address fails the start, and connections wait during a restart.
 """
@@ -16,8 +16,9 @@ import time
 from typing import Any
 
 from pubsub_cluster.coordinator.config import ClusterConfig, http_address
+from pubsub_cluster.coordinator.watchdog import Watched
 from pubsub_cluster.language.errors import StartError
-from pubsub_cluster.system.child_process import STOP_GRACE_S, child_command, child_environment
+from pubsub_cluster.system.child_process import child_command, child_environment
 from pubsub_cluster.system.entry_points import GATEWAY_MODULE
 from pubsub_cluster.system.log_setup import event
 
@@ -25,6 +26,8 @@ BACKLOG = 2_048
 POLL_S = 0.1
 LOAD_S_MAX = 90.0
 START_INTERVAL_S_MIN = 2.0
+SILENCE_S_MAX = 90.0  # of an event loop that still uses the CPU
+STOP_GRACE_S = 6.0  # longer than the gateway waits for open requests
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -48,6 +51,7 @@ class GatewayProcess:
         self.status: dict[str, Any] = {"url": url, "pid": None, "restarts": 0}
         self._stopping = threading.Event()
         self._has_loaded = False
+        self._silent_s = 0.0
         self._first_attempt = threading.Event()
         self._thread = threading.Thread(target=self._supervise, name="gateway", daemon=True)
         self._thread.start()
@@ -59,9 +63,22 @@ class GatewayProcess:
                 remedy="The log has the reason; `pip install '.[http]'` installs the packages that it needs.",
             )
 
+    @property
+    def is_running(self) -> bool:
+        """False once `stop` has taken effect."""
+        return self._thread.is_alive()
+
+    def watched(self) -> Watched:
+        """Describe the process to the watchdog."""
+        return Watched("gateway", self.status["pid"], is_overdue=self._silent_s > SILENCE_S_MAX)
+
+    def stop(self) -> None:
+        """Let the gateway finish its open requests and exit, without waiting for that."""
+        self._stopping.set()
+
     def close(self) -> None:
         """Stop the gateway and free the port."""
-        self._stopping.set()
+        self.stop()
         self._thread.join()
         self._socket.close()
 
@@ -92,20 +109,21 @@ class GatewayProcess:
             env=child_environment(),
             process_group=0,
         )
-        self.status["pid"] = process.pid
+        self._silent_s, self.status["pid"] = 0.0, process.pid
         assert process.stdout is not None
         with process.stdout as pipe:
             os.set_blocking(pipe.fileno(), False)
             while process.poll() is None and not self._stopping.wait(POLL_S):
+                self._silent_s += POLL_S  # not by the clock: this process may have been paused too
                 if pipe.read():
-                    self._has_loaded = True
+                    self._silent_s, self._has_loaded = 0.0, True
                     self._first_attempt.set()
-        process.terminate()
-        try:
-            return process.wait(STOP_GRACE_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            return process.wait()
+            process.terminate()
+            try:
+                return process.wait(STOP_GRACE_S)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                return process.wait()
 
 
 def _listen(host: str, port: int) -> socket.socket:

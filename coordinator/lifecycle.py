@@ -29,14 +29,14 @@ def run_coordinator(
     if config.http is None:
         return _run(config, on_ready, parent_pid, None)
     with contextlib.closing(GatewayProcess(config, config.http)) as gateway:
-        return _run(config, on_ready, parent_pid, gateway.status)
+        return _run(config, on_ready, parent_pid, gateway)
 
 
 def _run(
     config: ClusterConfig,
     on_ready: Callable[[dict[str, Any]], None] | None,
     parent_pid: int | None,
-    gateway_status: dict[str, Any] | None,
+    gateway: GatewayProcess | None,
 ) -> int:
     lives: list[Coordinator] = []  # the present one
     is_stopped = False
@@ -50,7 +50,7 @@ def _run(
     on_stop(stop)  # install once, so that no old coordinator is kept alive and no signal is missed
     jobs: dict[int, Job] = {}
     while True:
-        lives = [Coordinator(config, on_ready, parent_pid, jobs, gateway_status)]
+        lives = [Coordinator(config, on_ready, parent_pid, jobs, gateway)]
         if is_stopped:
             lives[0].stop()
         status = lives[0].run()

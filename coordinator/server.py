@@ -14,7 +14,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from pubsub_cluster.coordinator.access.accounts import Accounts
@@ -31,6 +31,7 @@ from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import BatchService
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.listen import ListenHandler
@@ -42,6 +43,7 @@ from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting, matching_status
 from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
 from pubsub_cluster.coordinator.handlers.tune import TuneHandler
+from pubsub_cluster.coordinator.incidents import Incidents
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store, prebuilt_layout
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
@@ -64,6 +66,7 @@ from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S, TunerState
+from pubsub_cluster.coordinator.watchdog import Watchdog, Watched
 from pubsub_cluster.language.errors import (
     AuthenticationError,
     BusyError,
@@ -106,8 +109,8 @@ class Coordinator:
         Stop when this process ends.
     jobs : dict of int to Job, optional
         Maintenance jobs carried over from before a restore.
-    gateway_status : dict, optional
-        `GatewayProcess.status`, reported as ``http``.
+    gateway : GatewayProcess, optional
+        Watched, reported as ``http``, and stopped before this coordinator.
 
     Raises
     ------
@@ -121,15 +124,15 @@ class Coordinator:
         on_ready: Callable[[dict[str, Any]], None] | None = None,
         parent_pid: int | None = None,
         jobs: dict[int, Job] | None = None,
-        gateway_status: dict[str, Any] | None = None,
+        gateway: GatewayProcess | None = None,
     ) -> None:
         self.config = config
         self._jobs: dict[int, Job] = {} if jobs is None else jobs
         self._on_ready = on_ready
-        self._gateway_status = gateway_status
+        self._gateway = gateway
         self._parent_pid = parent_pid
         self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
-        self._was_ready = False
+        self._was_ready = self._refuses_work = False
         self._timers_due_s = 0.0
         self.started_s = time.monotonic()
         self.started_us = time.time_ns() // 1_000
@@ -168,6 +171,8 @@ class Coordinator:
         self.retained = RetainedService(config, self.backend, self.batches.now_us)
         self._open_background_work(given_schema)
         self._open_handlers()
+        self.watchdog = Watchdog(self._children, config.worker_silence_s)
+        self.incidents = Incidents(self._incident_counts, time.monotonic())
 
     def _open_background_work(self, given_schema: Schema) -> None:
         self.runtime_settings = RuntimeSettings(
@@ -256,7 +261,8 @@ class Coordinator:
             is_publishing=self.publishing.is_in_use,
         )
         self.changes = self.change_handler.queue
-        self.changes.compile_with(Compiler(self.backend))
+        self._compiler = Compiler(self.backend)
+        self.changes.compile_with(self._compiler)
         self._listen_handler = ListenHandler(config=self.config, delivery=self.delivery, durable=self.durable)
         self._schema_handler = SchemaHandler(
             config=self.config,
@@ -301,6 +307,11 @@ class Coordinator:
             while not self._stopping and self._parent_pid in (None, os.getppid()):
                 self._serve_once()
             log.info("stopping after the accepted requests are answered", extra=event("stopping"))
+            if self._gateway is not None and (self._stop_asked or not self._stopping):
+                self._gateway.stop()  # its open requests still need answers
+                while self._gateway.is_running:
+                    self._serve_once()
+            self._refuses_work = True
             drained_s = time.monotonic() + DRAIN_S_MAX
             while not (self.changes.idle and self.publishing.idle) and time.monotonic() < drained_s:
                 self._serve_once()
@@ -383,8 +394,8 @@ class Coordinator:
         self._report_ready()  # a resize may have removed the last worker that was starting
         self.delivery.tick(now_s)
         self.durable.tick(now_s)
-        if self.tuner.hangs(now_s):
-            self.backend.kill(TUNER)
+        self.watchdog.tick(now_s)
+        self.incidents.tick(now_s)
         self.retained.tick(now_s)
         self._spawn_due(now_s)
         self.building.fold(self.batches.clock_us, now_s)
@@ -394,10 +405,33 @@ class Coordinator:
         self.activity.tick()
         self.access.audit.tick(now_s)
 
+    def _children(self) -> Iterator[Watched]:
+        """Yield every child process. The scheduler has its own deadlines for workers."""
+        now_s, pid = time.monotonic(), self.backend.pid
+        for worker_idx in self.scheduler.workers:
+            yield Watched(f"worker {worker_idx}", pid(worker_idx))
+        yield Watched("tuner", pid(TUNER), is_overdue=self.tuner.hangs(now_s))
+        yield Watched("keeper", self.maintenance.pid)
+        yield self.retained.watched(now_s)
+        yield self._compiler.watched()
+        if self._gateway is not None:
+            yield self._gateway.watched()
+
+    def _incident_counts(self) -> dict[str, int]:
+        return {
+            "notifications_dropped": self.delivery.dropped,
+            "notifications_missed": self._listen_handler.missed_count,
+            "durable_dropped": self.durable.outbox.dropped.total(),
+            "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
+            "retained_lost": self.retained.lost,
+            "unresponsive_children": self.watchdog.kill_count,
+        }
+
     def _close(self) -> None:
         # The steps run in reverse order, even if some fail.
         with contextlib.ExitStack() as steps:
             steps.callback(self.refusals.flush)
+            steps.callback(self.incidents.flush)
             steps.callback(self.access.audit.tick, math.inf)
             steps.callback(self.resources.close)
             steps.callback(self.frontend.close)
@@ -438,7 +472,7 @@ class Coordinator:
         who = self.access.check(identity, message)
         if who.scope.tenant != DEFAULT_TENANT:
             needs_layout_engine(self.config, "has only the default tenant")
-        if self._stopping and message.op in WORK:
+        if self._refuses_work and message.op in WORK:
             raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return self.publishing.submit(identity, message, now_s, who.scope)
@@ -457,6 +491,8 @@ class Coordinator:
             case Op.HELLO:
                 self.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(self.resources, self.registry.schema))
+            case Op.PING if len(header) > 2:
+                return self._listen_handler.ping(header, who)
             case Op.SAMPLE:
                 recent = self.publishing.recent[who.scope.tenant]
                 return Reply({"schema": self.registry.schema.to_json()}, [recent.encoded()])
@@ -478,7 +514,7 @@ class Coordinator:
             case Op.TUNE:
                 return Reply(self._tune_handler.answer(header, message.request))
             case Op.SCHEMA:
-                return Reply(self._schema_handler.answer(header))
+                return self._once(identity, message, who, self._schema_handler.answer)
             case Op.RESIZE:
                 resize(self.resources, self.scheduler, self.carry_out, header)
             case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
@@ -493,6 +529,22 @@ class Coordinator:
             case Op.STOP:
                 self.stop()
         return Reply({})  # also the reply to a ping
+
+    def _once(
+        self, identity: bytes, message: Message, who: Principal, answer: Callable[[dict[str, Any]], Any]
+    ) -> Reply:
+        """Answer a request that would fail if it were repeated; a retry gets the first reply."""
+        if message.header.get("action") == "show":
+            return Reply(answer(message.header))
+        key = (message.op, who.label, repr(message.header))
+        if isinstance(known := self.reply_cache.begin(key, identity, message.request), Reply):
+            return known
+        reply = None
+        try:
+            reply = Reply(answer(message.header))
+        finally:
+            self.reply_cache.finish(key, reply or Reply({}), keep=reply is not None)
+        return reply
 
     def _status_for(self, who: Principal) -> dict[str, Any]:
         """Return the status without other tenants' names and events; a named tenant gets only its own."""
@@ -523,7 +575,10 @@ class Coordinator:
                 "change": self.change_handler.latency.to_json(),
             },
             "refusals": self.refusals.status(),
-            "http": self._gateway_status,
+            "http": None if self._gateway is None else self._gateway.status,
+            "watchdog": self.watchdog.status(),
+            "incidents": self.incidents.status(),
+            "notifications_missed": self._listen_handler.missed_count,
             "listeners": self.delivery.listeners.count,
             "multicast": {**self.multicast.status(), "forming": self.groups.status()},
             "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
@@ -635,10 +690,10 @@ class Coordinator:
                     place = self.scheduler.workers[worker_idx].place
                     self.backend.spawn(worker_idx, time.monotonic() + delay_s, low_priority, place)
                 case todo.KillWorker(worker_idx):
-                    # killing a dismissed worker is routine
-                    if not self.scheduler.workers[worker_idx].dismissed:
-                        log.warning("worker %d is unresponsive or has failed; killing it", worker_idx)
-                    self.backend.kill(worker_idx)
+                    if self.scheduler.workers[worker_idx].dismissed:  # routine
+                        self.backend.kill(worker_idx)
+                    else:
+                        self.watchdog.kill(f"worker {worker_idx}", self.backend.pid(worker_idx))
                 case todo.WorkerGone(worker_idx):
                     self.backend.forget(worker_idx)
                     self.resources.release_worker_slot(worker_idx)

@@ -1,4 +1,4 @@
-"""Restarts a crashed coordinator with exponential backoff (``start --supervise``).
+"""Restarts a crashed or frozen coordinator with exponential backoff (``start --supervise``).
 
 Takes the same standard input and ``--ready-fd`` as `coordinator.main` and passes them on. The cluster exits
 with its supervisor, and the supervisor exits when the cluster is stopped.
@@ -9,6 +9,7 @@ It is unnecessary under systemd or Docker: the coordinator exits with status 0 o
 from __future__ import annotations
 
 import argparse
+import contextlib
 import logging
 import os
 import subprocess
@@ -19,6 +20,7 @@ from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
 from pubsub_cluster.coordinator.main import CANNOT_START
 from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
+from pubsub_cluster.system.liveness import CHECK_INTERVAL_S, LivenessCheck
 from pubsub_cluster.system.log_setup import configure_logging, event
 from pubsub_cluster.system.process import on_stop
 
@@ -26,6 +28,7 @@ PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
 STABLE_UPTIME_S = 30.0  # uptime that resets the restart backoff
 POLL_S = 0.05
+FROZEN_S_MAX = 30.0
 log = logging.getLogger("pubsub_cluster.supervisor")
 
 
@@ -94,8 +97,22 @@ class Supervisor:
         self._ready_fd = os.open(os.devnull, os.O_WRONLY)  # only the first is waited for
         if self._stopping:
             self._process.terminate()
-        self._process.communicate(self._settings)
-        return self._process.returncode
+        return self._watch(self._process)
+
+    def _watch(self, process: subprocess.Popen[bytes]) -> int:
+        """Give a coordinator its settings and wait for its exit; kill it if it freezes."""
+        check = LivenessCheck(process.pid)
+        assert process.stdin is not None
+        with contextlib.suppress(BrokenPipeError), process.stdin as pipe:
+            pipe.write(self._settings)
+        while process.returncode is None:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(CHECK_INTERVAL_S)
+            if check.frozen_s(time.monotonic()) >= FROZEN_S_MAX:
+                extra = event("unresponsive", child="coordinator", child_pid=process.pid)
+                log.warning("the coordinator (pid %d) is unresponsive; killing it", process.pid, extra=extra)
+                process.kill()
+        return process.returncode
 
     def _wait(self, seconds: float) -> None:
         until_s = time.monotonic() + seconds

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import gc
 import os
 import resource
@@ -17,6 +18,7 @@ from pubsub_cluster.language.user_warnings import PubSubWarning
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import tie_to_parent
 
+HEARTBEAT_S = 1
 SWITCH_INTERVAL_S = 0.0005  # how long a preview's thread may keep the event loop waiting
 
 
@@ -39,6 +41,10 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
             app.state.drain.start()
             await super().shutdown(sockets)
 
+    async def heartbeat() -> None:
+        with contextlib.suppress(BlockingIOError):  # the parent is not reading
+            os.write(sys.stdout.fileno(), b"\n")
+
     config = uvicorn.Config(
         app,
         loop="asyncio",
@@ -51,11 +57,13 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
         proxy_headers=False,
         timeout_keep_alive=IDLE_S_MAX,
         timeout_graceful_shutdown=SHUTDOWN_S_MAX,
+        callback_notify=heartbeat,
+        timeout_notify=HEARTBEAT_S,
         ssl_certfile=cert,
         ssl_keyfile=key,
     )
     gc.freeze()
-    os.write(sys.stdout.fileno(), b"\n")  # tells the parent that the application has loaded
+    os.set_blocking(sys.stdout.fileno(), False)
     Server(config).run([listener])
 
 

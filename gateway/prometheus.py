@@ -11,6 +11,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
+from pubsub_cluster.protocol.health import VERDICTS, health
+
 PREFIX = "pubsub_cluster"
 MICROSECONDS = 1e6
 
@@ -76,6 +78,11 @@ METRICS = (
     Metric(
         "durable_dropped_total", "Records dropped for durable receivers", ("durable_receivers", "dropped")
     ),
+    Metric(
+        "notifications_missed_total", "Losses that live listeners have reported", ("notifications_missed",)
+    ),
+    Metric("unresponsive_children_total", "Frozen or overdue processes killed", ("watchdog", "killed")),
+    Metric("retained_lost_total", "Retained events lost with the retainer", ("retained", "lost")),
     Metric("storage_damaged", "1 if the last snapshot or storage check failed", ("durable", "damaged")),
     Metric("builds_failed_total", "Index builds that failed", ("tuner", "builds_failed")),
     Metric("last_build_failed", "1 if the last index build failed", ("tuner", "last_build_failed")),
@@ -100,6 +107,13 @@ WORKER_METRICS = (
     Metric("worker_events_total", "Events that the worker has matched", ("events",)),
     Metric("worker_busy_seconds_total", "Processor time of the worker", ("busy_us",), MICROSECONDS),
 )
+STORE_METRICS = (
+    Metric("write_failures_total", "Writes that failed", ("write_failures",)),
+    Metric("damaged_records_total", "Stored records found damaged or missing", ("damaged_records",)),
+)
+STORES = {"change_log": "durable", "outbox": "durable_receivers"}  # the label, and the key in a status
+WRITES_FAILING = Metric("writes_failing", "1 while writes fail", ())
+HEALTH = Metric("health", "The verdict: 0 healthy, 1 degraded, 2 unhealthy", ())
 WORKER_LABELS = ("worker", "shard", "replica")
 MEMORY = Metric("memory_bytes", "Private memory of a process in bytes", ())
 REFUSALS = Metric("refusals_total", "Refused requests, batches, events and changes", ("count",))
@@ -124,6 +138,13 @@ class StatusCollector(Collector):
         ]
         for metric in WORKER_METRICS:
             yield from _family(metric, workers)
+        stores = [({"store": name}, status[key]) for name, key in STORES.items() if key in status]
+        for metric in STORE_METRICS:
+            yield from _family(metric, stores)
+        failing = [(labels, bool(one["write_error"])) for labels, one in stores if "write_error" in one]
+        yield from _family(WRITES_FAILING, failing)
+        if "self_check" in status:  # a tenant's status has no verdict
+            yield from _family(HEALTH, [({}, VERDICTS.index(health(status).verdict))])
         memory = status.get("memory", {})
         yield from _family(MEMORY, [({"process": name}, size) for name, size in memory.items()])
         if "segments" in status:

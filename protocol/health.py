@@ -4,6 +4,20 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+VERDICTS = ("healthy", "degraded", "unhealthy")
+RECENT_S = 60.0
+"""How long an incident counts against the verdict."""
+INCIDENTS = {
+    "notifications_dropped": "notifications dropped for slow listeners",
+    "notifications_missed": "notifications that listeners have missed",
+    "durable_dropped": "durable notifications dropped",
+    "write_failures": "failed writes",
+    "retained_lost": "retained events lost",
+    "unresponsive_children": "unresponsive processes killed",
+}
+"""What each key of the status's ``incidents`` counts."""
+_STORES = {"durable": "change log", "durable_receivers": "outbox"}
+
 
 class Health(NamedTuple):
     """A verdict (``healthy``, ``degraded`` or ``unhealthy``) and its reasons, the worst first."""
@@ -13,7 +27,7 @@ class Health(NamedTuple):
 
 
 def health(status: dict[str, Any]) -> Health:
-    """Assess the current state; restarts and refusals in the past do not count against it."""
+    """Assess the current state and the recent incidents; restarts and refusals do not count against it."""
     workers, tuner = status["workers"], status["tuner"]
     failures, warnings = [], []
     if wrong := status["self_check"]["differences"]:
@@ -22,10 +36,22 @@ def health(status: dict[str, Any]) -> Health:
         )
     if damage := status["durable"]["damage"]:
         failures.append(f"storage maintenance failed: {damage['condition']}")
+    for key, name in _STORES.items():
+        store = status.get(key, {})
+        if error := store.get("write_error"):
+            failures.append(f"writes to the {name} fail: {error}")
+        if damaged := store.get("damaged_records"):
+            failures.append(f"the {name} had {_counted(damaged, 'damaged record')}: see the log")
     if unserved := set(range(status["shards"])) - {one["shard"] for one in workers if one["ready"]}:
         failures.append(f"no worker is ready for {_counted(len(unserved), 'shard')}: publishers wait")
     elif starting := sum(not one["ready"] for one in workers):
         warnings.append(f"{_counted(starting, 'worker is', 'workers are')} not ready")
+    if frozen := status.get("watchdog", {}).get("frozen"):
+        warnings.append(f"frozen, and about to be replaced: {', '.join(frozen)}")
+    if (gateway := status.get("http")) and gateway["pid"] is None:
+        warnings.append("the HTTP gateway is restarting")
+    for kind, count in status.get("incidents", {}).items():
+        warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")
     if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):
         warnings.append("the tuner is restarting: index rebuilds are paused")
     if tuner.get("last_build_failed"):

@@ -32,7 +32,10 @@ def open_port_warning(status: dict[str, Any]) -> list[str]:
 
 def summary(status: dict[str, Any]) -> str:
     """Return at most `LINES_MAX` lines, none wider than the terminal."""
-    lines = [*headline(status), "", *fields(_overview(status)).splitlines(), ""]
+    head, overview = headline(status), fields(_overview(status)).splitlines()
+    if len(head) > (room := LINES_MAX - len(overview) - 7):  # keep room for one worker
+        head[room - 1 :] = [f"  ! and {len(head) - room + 1} more"]
+    lines = [*head, "", *overview, ""]
     lines += _worker_lines(status["workers"], LINES_MAX - len(lines) - 1)
     return "\n".join(shorten(line, terminal_width()) for line in [*lines, FOOTER])
 

@@ -20,6 +20,7 @@ import orjson
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication
 from pubsub_cluster.coordinator.transport.backend import RETAINER, Backend
+from pubsub_cluster.coordinator.watchdog import Watched
 from pubsub_cluster.language.errors import BusyError, ClusterError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.tenants import tenant_of
@@ -31,6 +32,7 @@ UNTAKEN_BATCHES_MAX = 8_192
 IN_FLIGHT_MAX = 256  # unanswered messages; well below the socket's high-water mark
 QUESTIONS_MAX = 1_024
 SILENCE_S_MAX = 60.0
+QUERY_SILENCE_S_MAX = 4.0  # a working retainer sends a heartbeat every second
 RESPAWN_DELAY_S = 0.5
 
 
@@ -47,12 +49,17 @@ class RetainedQuery:
         Earlier batches that have not been forwarded yet.
     answer : callable
         Sends the reply.
+    asked_at_s : float
+    is_answered : bool
+        An overdue query is answered with an error, but keeps its place in the queues.
     """
 
     message: wire.Ask
     results: list[dict[str, Any]]
     behind: set[int]
     answer: Callable[[], None]
+    asked_at_s: float = field(default_factory=time.monotonic)
+    is_answered: bool = False
 
 
 @dataclass(slots=True)
@@ -218,13 +225,21 @@ class RetainedService:
             seen=seen,
             remedy="Publish the events again to reach this subscription. `status` reports lost events.",
         )
-        for result in question.results:
-            result["retained"] = {"error": error.to_dict()}
-        self._answered(question)
+        self._answer(question, [{"error": error.to_dict()}] * len(question.results))
 
-    def _answered(self, question: RetainedQuery) -> None:
+    def _answer(self, question: RetainedQuery, found: list[Any]) -> None:
+        if question.is_answered:
+            return
+        for result, retained in zip(question.results, found, strict=True):
+            if retained is not None:
+                result["retained"] = retained
+        question.is_answered = True
         self._questions -= 1
         question.answer()
+
+    def _queries(self) -> list[RetainedQuery]:
+        queued = (one for one in self._queue if isinstance(one, RetainedQuery))
+        return [*self._asked.values(), *queued, *self._waiting]
 
     # -- the process ---------------------------------------------------------------------------------
 
@@ -237,6 +252,8 @@ class RetainedService:
     def _send(self) -> None:
         while self._ready and self._queue and len(self._handed) + len(self._asked) < IN_FLIGHT_MAX:
             entry = self._queue.popleft()
+            if isinstance(entry, RetainedQuery) and entry.is_answered:
+                continue
             self.backend.send(RETAINER, wire.encode(entry.message))
             if isinstance(entry, RetainedQuery):
                 self._asked[entry.message.number] = entry
@@ -267,20 +284,26 @@ class RetainedService:
                 self._untaken -= 1
                 self._untaken_size_bytes -= handed.size_bytes
             case wire.Found(number, answers):
-                question = self._asked.pop(number)
-                for result, answer in zip(question.results, answers, strict=True):
-                    if answer:
-                        result["retained"] = orjson.Fragment(answer)
-                self._answered(question)
+                found = [orjson.Fragment(answer) if answer else None for answer in answers]
+                self._answer(self._asked.pop(number), found)
             case wire.RetainerHeartbeat(counts):
                 self._counts = counts
                 self.backend.send(RETAINER, wire.encode(wire.Now(self.now_us())))
         self._send()
 
     def tick(self, now_s: float) -> None:
-        """Kill the retainer if it is unresponsive."""
-        if self._ready and now_s - self._heard_at_s > SILENCE_S_MAX:
-            self.backend.kill(RETAINER)
+        """Fail the queries that wait for a silent retainer; a working one enforces its own deadline."""
+        if self._ready and self._questions and now_s - self._heard_at_s > QUERY_SILENCE_S_MAX:
+            for question in self._queries():
+                if now_s - question.asked_at_s > QUERY_SILENCE_S_MAX:
+                    self._refuse(
+                        question, f"{QUERY_SILENCE_S_MAX:g} s of silence from a frozen or busy retainer"
+                    )
+
+    def watched(self, now_s: float) -> Watched:
+        """Describe the process to the watchdog."""
+        is_overdue = self._ready and now_s - self._heard_at_s > SILENCE_S_MAX
+        return Watched("retainer", self.backend.pid(RETAINER), is_overdue=is_overdue)
 
     def died(self) -> None:
         """Count the lost events, fail pending queries and restart the retainer."""
@@ -288,8 +311,7 @@ class RetainedService:
         self.lost += self._counts.events + sum(handed.event_count for handed in sent)
         for name in self._past:
             self._past[name] += getattr(self._counts, name)
-        questions = [*self._asked.values(), *(one for one in self._queue if isinstance(one, RetainedQuery))]
-        questions += self._waiting
+        questions = self._queries()
         self._waiting, self._counts, self._ready = [], wire.Counts(), False
         for kept in (self._handed, self._queue, self._asked):
             kept.clear()

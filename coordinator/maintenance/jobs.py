@@ -212,6 +212,11 @@ class MaintenanceService:
             )
         return self.jobs[number].facts()
 
+    @property
+    def pid(self) -> int | None:
+        """The process that runs the current job."""
+        return None if self._process is None else self._process.pid
+
     def status(self) -> dict[str, Any]:
         """Return the storage status."""
         return {

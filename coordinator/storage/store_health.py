@@ -14,31 +14,6 @@ LOG_INTERVAL_S = 10.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class LoggedCount:
-    """A count that only rises, and whose rises are logged at most every `LOG_INTERVAL_S`.
-
-    Parameters
-    ----------
-    name : str
-        Of the log event.
-    message : str
-        Has ``%d`` for the rise.
-    total : int
-        The count so far, which is not logged.
-    """
-
-    def __init__(self, name: str, message: str, total: int = 0) -> None:
-        self._name, self._message, self._logged = name, message, total
-        self._quiet_until_s = -math.inf
-
-    def update(self, total: int, now_s: float) -> None:
-        """Log the rise since the last line, if a line is due."""
-        if total > self._logged and now_s >= self._quiet_until_s:
-            rise = total - self._logged
-            log.error(self._message, rise, extra=event(self._name, count=rise, total=total))
-            self._logged, self._quiet_until_s = total, now_s + LOG_INTERVAL_S
-
-
 class StoreHealth:
     """The state of one store. Its commit thread reports writes, and the event loop reports damage.
 
@@ -56,9 +31,8 @@ class StoreHealth:
         self.write_failures = self.damaged_records = 0
         self._is_logged = False
         self._quiet_until_s = -math.inf
-        self._damage = LoggedCount(
-            "damage_found", f"%d damaged or missing records in the {what}: run `pubsub-cluster verify`"
-        )
+        self._logged_damage = 0
+        self._damage_due_s = -math.inf
 
     def failed(self, error: StoreError, count: int = 1) -> None:
         """Record `count` failed writes; none if only a test write failed."""
@@ -77,8 +51,13 @@ class StoreHealth:
             log.warning("the %s can be written again", self._what, extra=extra)
 
     def tick(self, now_s: float) -> None:
-        """Log new damage."""
-        self._damage.update(self.damaged_records, now_s)
+        """Log new damage, at most every `LOG_INTERVAL_S`."""
+        total = self.damaged_records
+        if total > self._logged_damage and now_s >= self._damage_due_s:
+            count = total - self._logged_damage
+            self._logged_damage, self._damage_due_s = total, now_s + LOG_INTERVAL_S
+            message = "%d damaged or missing records in the %s: run `pubsub-cluster verify`"
+            log.error(message, count, self._what, extra=event("damage_found", count=count, total=total))
 
     def status(self) -> dict[str, Any]:
         """Return the status fields."""

@@ -9,10 +9,13 @@ import msgspec
 
 from pubsub_cluster.coordinator.subscriptions.compiler_process import CPU_S_MAX, READY, Job, Outcome
 from pubsub_cluster.coordinator.transport.backend import COMPILER, Backend
+from pubsub_cluster.coordinator.watchdog import Watched
 from pubsub_cluster.language.errors import ClusterError, error_from_dict
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
+
+FROZEN_S_MAX = 4.0  # it has no state to lose, and a client is waiting
 
 
 @dataclass(slots=True)
@@ -47,6 +50,11 @@ class Compiler:
         if len(self._waiting) == 1:
             self._start_next()
 
+    def watched(self) -> Watched:
+        """Describe the process to the watchdog."""
+        pid = self._backend.pid(COMPILER)
+        return Watched("compiler", pid, may_sleep=not self._waiting, frozen_s_max=FROZEN_S_MAX)
+
     def heard(self, body: bytes) -> None:
         """Take a message from the process."""
         if body == READY:
@@ -60,7 +68,7 @@ class Compiler:
         self._is_ready = False
         if self._waiting:
             error = ClusterError(
-                "the process that was compiling the expression ended",
+                "the process that was compiling the expression ended or froze",
                 limit=f"{CPU_S_MAX:g} s of CPU time",
                 remedy="Try again. If that fails too, split the subscription.",
             )

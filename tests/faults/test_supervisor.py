@@ -81,3 +81,12 @@ def test_ctrl_c_stops_supervisor_and_cluster(tmp_data_dir: Path) -> None:
     finally:
         process.terminate()
         process.wait(60.0)
+
+
+def test_a_frozen_coordinator_is_killed(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+    monkeypatch.setattr("pubsub_cluster.coordinator.supervisor.FROZEN_S_MAX", 0.1)
+    monkeypatch.setattr("pubsub_cluster.coordinator.supervisor.CHECK_INTERVAL_S", 0.05)
+    code = "import os, signal; os.kill(os.getpid(), signal.SIGSTOP)"
+    with subprocess.Popen([sys.executable, "-c", code], stdin=subprocess.PIPE) as process:
+        assert Supervisor(b"{}", -1)._watch(process) == -signal.SIGKILL
+    assert "is unresponsive" in caplog.text

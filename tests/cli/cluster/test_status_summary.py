@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.cli.cluster.status_summary import summary
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.protocol.health import INCIDENTS, health
 
 
 def workers(*ready: bool) -> list[dict[str, Any]]:
@@ -31,6 +31,11 @@ PROBLEMS = [
     ({"workers": workers(*[True] * 255, False)}, "degraded", "1 worker is not ready"),
     ({"self_check": {"differences": 2}}, "unhealthy", "2 wrong answers"),
     ({"durable": {"damage": {"condition": "disk full"}}}, "unhealthy", "disk full"),
+    ({"durable": {"damage": None, "write_error": "no space"}}, "unhealthy", "change log fail: no space"),
+    ({"durable_receivers": defaultdict(int, damaged_records=2)}, "unhealthy", "outbox had 2 damaged records"),
+    ({"watchdog": {"frozen": ["gateway"]}}, "degraded", "replaced: gateway"),
+    ({"http": {"pid": None}}, "degraded", "gateway is restarting"),
+    ({"incidents": dict.fromkeys(INCIDENTS, 3)}, "degraded", "slow listeners in the last minute: 3"),
     ({"tuner": {**TUNER, "ready": False}}, "degraded", "tuner"),
     ({"tuner": {**TUNER, "last_build_failed": True}}, "degraded", "build failed"),
     ({"chunks_free": 0}, "degraded", "backpressure"),

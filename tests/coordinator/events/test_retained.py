@@ -98,7 +98,7 @@ def test_parts_are_joined_thinned_out_and_stay_right(monkeypatch: pytest.MonkeyP
 
 
 class FakeBackend:
-    """Keeps what was sent; a process that is killed has died."""
+    """Keeps what was sent."""
 
     def __init__(self) -> None:
         self.sent: list[Any] = []
@@ -115,9 +115,6 @@ class FakeBackend:
 
     def pid(self, child: int) -> int | None:
         return None
-
-    def kill(self, child: int) -> None:
-        self.desk.died()
 
     def says(self, message: wire.FromRetainer) -> None:
         self.desk.heard(wire.encode(message))
@@ -176,7 +173,7 @@ def test_batches_are_handed_over_as_they_were_accepted() -> None:
     for batch_no in (3, 2):  # a small one overtakes a large one
         desk.done(batch_no, (1, batch_no), [publication()])
     assert desk.status()["untaken_batches"] == 2, "they count as soon as they are held"
-    desk.tick(1e12)  # a death meanwhile costs nothing of what was not sent
+    desk.died()  # a death meanwhile costs nothing of what was not sent
     assert answered and desk.status() | {"lost": 0, "untaken_batches": 2} == desk.status()
     backend.says(wire.RetainerHello(2))
     desk.done(1, (1, 1), [publication()])
@@ -199,7 +196,8 @@ def test_a_death_answers_everybody_and_is_counted() -> None:
     backend.says(wire.Retained(wire.Counts(5, 10, 6, 1, 0)))
     desk.placed(3, [publication()])
     waiting = ask(desk, answered, "waiting")
-    desk.tick(1e12)  # it hangs
+    assert desk.watched(1e12).is_overdue
+    desk.died()
     assert sorted(answered) == ["behind", "sent", "waiting"] and desk.idle
     for result in (behind, sent, waiting):
         assert result["retained"]["error"]["code"] == "cluster_error"

@@ -1,0 +1,59 @@
+# Prometheus alerting rules for pubsub-cluster. Add this file to `rule_files`, and name the scrape job pubsub-cluster.
+groups:
+  - name: pubsub-cluster
+    rules:
+      - alert: PubSubClusterDown
+        expr: up{job="pubsub-cluster"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "The gateway or the coordinator does not answer."}
+      - alert: PubSubClusterUnhealthy
+        expr: pubsub_cluster_health == 2
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "The verdict is UNHEALTHY; `pubsub-cluster status` gives the reason."}
+      - alert: PubSubClusterWritesFailing
+        expr: pubsub_cluster_writes_failing == 1 or increase(pubsub_cluster_write_failures_total[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "Writes to the {{ $labels.store }} fail; the volume may be full."}
+      - alert: PubSubClusterDataDamaged
+        expr: pubsub_cluster_damaged_records_total > 0 or pubsub_cluster_storage_damaged == 1
+        labels: {severity: critical}
+        annotations: {summary: "Stored data is damaged, or a snapshot failed; run `pubsub-cluster verify`."}
+      - alert: PubSubClusterWrongAnswers
+        expr: pubsub_cluster_self_check_differences_total > 0
+        labels: {severity: critical}
+        annotations: {summary: "A sampled result differed from brute force; this is a bug."}
+      - alert: PubSubClusterDurableNotificationsDropped
+        expr: increase(pubsub_cluster_durable_dropped_total[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A durable receiver's queue is full and drops its oldest notifications."}
+      - alert: PubSubClusterLiveNotificationsLost
+        expr: >-
+          increase(pubsub_cluster_notifications_dropped_total[5m]) > 0
+          or increase(pubsub_cluster_notifications_missed_total[5m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A live listener is too slow, or has lost its connection."}
+      - alert: PubSubClusterRetainedEventsLost
+        expr: increase(pubsub_cluster_retained_lost_total[5m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "The retainer ended, and its events with it."}
+      - alert: PubSubClusterProcessUnresponsive
+        expr: increase(pubsub_cluster_unresponsive_children_total[15m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A frozen or overdue process was replaced; the log names it."}
+      - alert: PubSubClusterProcessesRestarting
+        expr: >-
+          increase(pubsub_cluster_worker_restarts_total[15m]) > 2
+          or increase(pubsub_cluster_tuner_restarts_total[15m]) > 2
+          or increase(pubsub_cluster_gateway_restarts_total[15m]) > 2
+        labels: {severity: warning}
+        annotations: {summary: "A process keeps crashing."}
+      - alert: PubSubClusterBuildsFailing
+        expr: increase(pubsub_cluster_builds_failed_total[15m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Index builds fail, often for lack of shared memory."}
+      - alert: PubSubClusterBackpressure
+        expr: max_over_time(pubsub_cluster_chunks_free[5m]) == 0
+        labels: {severity: warning}
+        annotations: {summary: "No batch buffer is free, so publishers wait."}
