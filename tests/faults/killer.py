@@ -4,6 +4,8 @@ A kill is at a random instant, or at a named one: then a file is put where `syst
 the process that comes by kills itself. Children are found in ``/proc``, so that one that has just been
 started, and has said nothing yet, is killed as well.
 
+Some children are frozen instead, and the cluster has to replace them.
+
 A retainer's death counts when its coordinator has noticed it: what is handed to a dead one until then is lost
 with it.
 """
@@ -13,24 +15,28 @@ from __future__ import annotations
 import os
 import random
 import signal
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+import psutil
+
 from pubsub_cluster import Cluster
 from pubsub_cluster.language.errors import PubSubError, StartError
 from pubsub_cluster.shm.segments.owner import list_segments
 
 WORKER, TUNER, COORDINATOR = "worker", "tuner", "coordinator"
-RETAINER, KEEPER, COMPILER = "retainer", "keeper", "compiler"
+RETAINER, KEEPER, COMPILER, GATEWAY = "retainer", "keeper", "compiler", "gateway"
 _MODULES = {
     WORKER: b"workers.process",
     TUNER: b"tuner.process",
     RETAINER: b"workers.retained.process",
     KEEPER: b"coordinator.maintenance.process",
     COMPILER: b"subscriptions.compiler_process",
+    GATEWAY: b"gateway.process",
 }
 _KEEPING = (
     "keeper.task keeper.send packed.add packed.sync packed.finish packed.rename packed.names "
@@ -96,6 +102,9 @@ class Killer:
         self.named: Counter[str] = Counter()
         self.restart_s: list[float] = []
         self.point_wait_s = POINT_WAIT_S
+        self.frozen_share = 0.0
+        self.frozen: Counter[str] = Counter()
+        self.starting = threading.Lock()  # held while the coordinator is brought back
         self._points_dir = points_dir
         self._misses: Counter[str] = Counter()  # in a row, by instant: each shortens the next wait for it
         self._draw = draw
@@ -104,6 +113,8 @@ class Killer:
     def kill(self, kind: str) -> bool:
         """Kill a process of this kind, at a named instant or now; return whether one was killed."""
         chance = self._draw.random()
+        if kind != COORDINATOR and self._draw.random() < self.frozen_share:
+            return self.freeze(kind)
         if chance < 0.5 and kind in POINTS:
             done = self._at_point(self._point(POINTS[kind][0]), kind) or self._now(kind)
         else:
@@ -113,16 +124,39 @@ class Killer:
             ):  # and its successor while it starts
                 self._at_point(self._point(POINTS[kind][1]), kind)
         if done and kind == COORDINATOR:
-            self._bring_back()
+            with self.starting:
+                self._bring_back()
         return done
+
+    def pids(self, kind: str) -> list[int]:
+        """Return the running processes of a kind."""
+        process = self.cluster._process
+        if process is None:
+            return []
+        return [process.pid] if kind == COORDINATOR else children_of(process.pid, _MODULES[kind])
+
+    def freeze(self, kind: str) -> bool:
+        """Stop a child until the cluster has replaced it; return whether there was one."""
+        if not (pids := self.pids(kind)):
+            return False
+        pid = self._draw.choice(pids)
+        deadline_s = time.monotonic() + NOTICE_S_MAX
+        with suppress(psutil.NoSuchProcess):
+            process = psutil.Process(pid)
+            while time.monotonic() < deadline_s:
+                process.suspend()  # again, because the end of a pause may have resumed it
+                time.sleep(0.05)
+            self._breach(f"a frozen {kind} was not replaced in {NOTICE_S_MAX:g} s")
+            process.resume()
+        self._count(kind, pid)
+        self.frozen[kind] += 1
+        return True
 
     def _point(self, names: str) -> str:
         return f"{self._draw.choice(('before', 'after'))}.{self._draw.choice(names.split())}"
 
     def _now(self, kind: str) -> bool:
-        coordinator = self._coordinator_pid()
-        pids = [coordinator] if kind == COORDINATOR else children_of(coordinator, _MODULES[kind])
-        if not pids:
+        if not (pids := self.pids(kind)):
             return False
         pid = self._draw.choice(pids)
         with suppress(ProcessLookupError):

@@ -22,6 +22,7 @@ import numpy as np
 import numpy.typing as npt
 from catalogue_model import Answer, CatalogueModel, OwnerRows, owner_of, rows_of_owner
 from killer import COMPILER, COORDINATOR, KEEPER, RETAINER, SHAPES, WORKER
+from listener_model import ListenerModel
 from retained_model import RetainedModel
 
 from pubsub_cluster.client import Client
@@ -38,6 +39,7 @@ from pubsub_cluster.language.errors import (
     PoisonBatchError,
     PubSubError,
     ReplyTimeoutError,
+    StoreError,
     UnknownIdError,
 )
 from pubsub_cluster.protocol.messages import Op
@@ -69,6 +71,7 @@ class _Sent(NamedTuple):
     kills_before: int
     life: str
     valid_until: int | None
+    at_s: float
 
 
 @dataclass
@@ -85,6 +88,8 @@ class Load:
         Arguments of `Client` for this tenant; empty for the owner, who also administers the cluster.
     pause_s : float
         Of a publisher between batches, of a churner between requests: a machine has other work too.
+    was_full_since : callable
+        Whether the volume was full since a monotonic time; only then may a write be refused.
     counts : Counter
     kills : dict of str to int
         By kind, so far: a batch may be refused as poison only when two workers were killed meanwhile, and
@@ -98,9 +103,13 @@ class Load:
     kills: Mapping[str, int]
     login: dict[str, Any] = field(default_factory=dict)
     pause_s: float = 0.05
+    was_full_since: Callable[[float], bool] = lambda _: False
     counts: Counter[str] = field(default_factory=Counter)
     stopping: threading.Event = field(default_factory=threading.Event)
     retained: RetainedModel = field(init=False)
+    listeners: ListenerModel = field(init=False)
+    _listening: threading.Barrier = field(default_factory=lambda: threading.Barrier(3))
+    _published: threading.Event = field(default_factory=threading.Event)
     _answers: deque[Answer] = field(default_factory=deque)
     _told: deque[tuple[float, Notification]] = field(default_factory=deque)
     _owner_rows: dict[tuple[str, str], OwnerRows] = field(default_factory=dict)
@@ -110,6 +119,7 @@ class Load:
 
     def __post_init__(self) -> None:
         self.retained = RetainedModel(self.model, self.count, self._lives)
+        self.listeners = ListenerModel(self.model.breach)
 
     def connect(self, **options: Any) -> Client:
         """Return a client of this load's tenant."""
@@ -119,23 +129,32 @@ class Load:
         if event["of"] != self.events[0]["of"]:
             self.model.breach(f"the tenant {self.events[0]['of']} was sent {event}")
 
+    def _is_excused(self, error: PubSubError, since_s: float) -> bool:
+        """Return whether a full volume explains a refusal."""
+        is_excused = isinstance(error, StoreError) and self.was_full_since(since_s)
+        self.count("writes refused on a full volume", is_excused)
+        return is_excused
+
     def _lives(self) -> int:
         """Count the deaths that cost retained events."""
         return self.kills[COORDINATOR] + self.kills[RETAINER]
 
     def start(self, publishers: int, churners: int, seed: int, with_resizes: bool) -> None:
         """Start the threads."""
+        self._spawn([(self._listen, ()), (self._listen_durably, ())])
+        self._listening.wait(PATIENCE_S)
         jobs: list[tuple[Callable[..., None], tuple[Any, ...]]] = [
-            (self._listen, ()),
-            (self._listen_durably, ()),
+            (self._publish, (idx, random.Random(f"p{idx}-{seed}"))) for idx in range(publishers)
         ]
-        jobs += [(self._publish, (idx, random.Random(f"p{idx}-{seed}"))) for idx in range(publishers)]
         jobs += [(self._churn, (idx, random.Random(f"c{idx}-{seed}"))) for idx in range(churners)]
         if with_resizes and not self.login:
             jobs.append((self._resize, (random.Random(f"r-{seed}"),)))
         if not self.login:
             jobs += [(self._rotate, ()), (self._compile, ())]
             jobs.append((self._back_up, (random.Random(f"b-{seed}"),)))
+        self._spawn(jobs)
+
+    def _spawn(self, jobs: list[tuple[Callable[..., None], tuple[Any, ...]]]) -> None:
         for job, arguments in jobs:
             thread = threading.Thread(target=self._guarded, args=(job, arguments), daemon=True)
             thread.start()
@@ -144,10 +163,17 @@ class Load:
     def stop(self) -> None:
         """End the load: what is under way is answered first."""
         self.stopping.set()
-        for thread in self._threads:
+        for place, thread in reversed(list(enumerate(self._threads))):
+            if place < 2:  # the listeners
+                self._published.set()
             thread.join(PATIENCE_S + 10.0)
             if thread.is_alive():
                 self.model.breach("a client hangs beyond its time limit")
+
+    def abandon(self) -> None:
+        """Tell every thread to end, without waiting."""
+        self.stopping.set()
+        self._published.set()
 
     def judge(self) -> None:
         """Judge the answers about which nothing more will be learnt."""
@@ -198,6 +224,7 @@ class Load:
                 kills = self.kills[
                     WORKER
                 ]  # before it goes out: this thread may have to wait for long after it
+                at_s = time.monotonic()
                 pending = client.publish_soon(
                     [self.events[idx] for idx in events.tolist()],
                     ids=True,
@@ -205,7 +232,7 @@ class Load:
                     valid_until=told,
                 )
                 life = client.hello()["life"]
-                sent_now = _Sent(pending, batch_id, events, kills, life, valid_until)
+                sent_now = _Sent(pending, batch_id, events, kills, life, valid_until, at_s)
                 under_way.append(sent_now)
                 if len(under_way) >= IN_FLIGHT:
                     self._take(client, under_way.popleft(), draw.random() < 0.05)
@@ -231,14 +258,19 @@ class Load:
             self._judge_poison(sent.batch_id, sent.kills_before, error)
             return
         except PubSubError as error:
-            self.model.breach(f"batch {sent.batch_id} of {client.publisher} was not answered: {error}")
+            if not self._is_excused(error, sent.at_s):
+                self.model.breach(f"batch {sent.batch_id} of {client.publisher} was not answered: {error}")
             return
         if sent.valid_until is not None:
             self.retained.answered(client.publisher, sent.batch_id)
         answer = self._answered(client, sent, matches, sent.pending._request.crossed_restart or again)
         self.count("batches sent to two lives", sent.pending._request.crossed_restart)
+        rows = rows_of_owner(answer, LISTENED_OWNER)
+        self.listeners.answered(
+            client.publisher, sent.batch_id, [idx for idx, ids in rows.ids.items() if ids]
+        )
         with self._lock:
-            self._owner_rows[client.publisher, sent.batch_id] = rows_of_owner(answer, LISTENED_OWNER)
+            self._owner_rows[client.publisher, sent.batch_id] = rows
             if len(self._owner_rows) > ANSWERS_REMEMBERED:
                 del self._owner_rows[next(iter(self._owner_rows))]
         if again:
@@ -272,6 +304,10 @@ class Load:
         except PoisonBatchError as error:
             self._judge_poison(sent.batch_id, kills, error)
             return
+        except StoreError as error:
+            if self._is_excused(error, sent.at_s):
+                return
+            raise
         self.count("batches published again")
         second = self._answered(client, sent, matches, True)
         if second.version == answer.version and np.array_equal(second.handles, answer.handles):
@@ -316,7 +352,7 @@ class Load:
                 items = [{**item, "owner": owner_of(str(item["id"]))} for item in items]
             body = {"items": items}
         session = client._session
-        asked = self.retained.moment()
+        asked, at_s = self.retained.moment(), time.monotonic()
         try:
             request = run(session.send(op, body))
             reply = run(session.wait(request))
@@ -327,7 +363,8 @@ class Load:
         self.count("changes sent to two lives", len(names) * request.crossed_restart)
         for name, one, change, result in zip(names, new, changes, results_of(reply, len(names)), strict=True):
             if isinstance(result, PubSubError) and not _done_before(op, result, request.crossed_restart):
-                self.model.breach(f"{op} of {name} was refused: {result}")
+                if not self._is_excused(result, at_s):
+                    self.model.breach(f"{op} of {name} was refused: {result}")
                 self.model.refused(name, change)
                 continue
             self.model.acknowledged(change, version)
@@ -351,10 +388,14 @@ class Load:
             client.subscribe(stored, id="long")
             while not self.stopping.wait(COMPILE_PAUSE_S):
                 expression = f'n = {self.counts["long expressions compiled"]} OR text = "{LONG_TEXT}"'
+                at_s = time.monotonic()
                 try:
                     client.update("long", expression)
                     stored = expression
                     self.count("long expressions compiled")
+                except StoreError as error:
+                    if not self._is_excused(error, at_s):
+                        raise
                 except ClusterError as error:
                     self.count("compilations failed")
                     self.stopping.wait(COMPILE_PAUSE_S)  # until the killer has counted
@@ -382,7 +423,13 @@ class Load:
             _wait_for_cluster(client)
             new = client.account_add("rotated", roles=["publisher"])["token"]
             while not self.stopping.is_set():
-                old, new = new, client.account_rotate("rotated")["token"]
+                at_s = time.monotonic()
+                try:
+                    old, new = new, client.account_rotate("rotated")["token"]
+                except StoreError as error:
+                    if not self._is_excused(error, at_s):
+                        raise
+                    old = "psc_never_issued"
                 self.stopping.wait(ROTATION_PAUSE_S)
                 if self._is_accepted(old) or not self._is_accepted(new):
                     self.model.breach("an acknowledged rotation was undone")
@@ -402,12 +449,14 @@ class Load:
         with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * BACKUP_PAUSE_S_MAX):
-                before = self.kills[COORDINATOR], self.kills[KEEPER]
+                before, at_s = (self.kills[COORDINATOR], self.kills[KEEPER]), time.monotonic()
                 try:
                     client.backup(path, timeout_s=PATIENCE_S)
                     self.count("backups")
                 except PubSubError as error:
                     self.count("backups failed")
+                    if self._is_excused(error, at_s):
+                        continue
                     self.stopping.wait(KILL_SEEN_S)  # until the killer has counted
                     if self.kills[COORDINATOR] == before[0] and self.kills[KEEPER] < before[1] + 2:
                         self.model.breach(f"a backup failed although nobody died: {error}")
@@ -415,29 +464,32 @@ class Load:
     # ---- the listener --------------------------------------------------------------------------
 
     def _listen(self) -> None:
-        with self.connect() as client:
-            _wait_for_cluster(client)
-            while not self.stopping.is_set():
-                for told in client.listen(LISTENED_OWNER, timeout_s=1.0):
+        """Listen once for the whole run, so that the client has to restore the listener itself."""
+        with self.connect() as client, client.listen(LISTENED_OWNER, timeout_s=0.5) as listener:
+            self._listening.wait(PATIENCE_S)
+            while not self._published.is_set():
+                for told in listener:
                     self._told.append((time.monotonic(), told))
                     self.count("notifications")
+                    self.count("live notifications lost and reported", told.dropped)
                     self._check_own(told.event)
-                    if self.stopping.is_set():
-                        break
+                    self.listeners.live(told, listener.interruptions)
+            deadline_s = time.monotonic() + PATIENCE_S
+            while self.listeners.missing and time.monotonic() < deadline_s:
+                time.sleep(0.05)
+            self.listeners.finish(listener.interruptions, self.kills[COORDINATOR], "endpoint" in self.login)
 
     def _listen_durably(self) -> None:
-        """Be a durable receiver, so that there is one; what it is told is judged in `durable.py`."""
-        with self.connect() as client:
-            _wait_for_cluster(client)
-            while not self.stopping.is_set():
-                with client.listen(LISTENED_OWNER, durable="faults", timeout_s=1.0) as told:
-                    for notification in told:
-                        self.count("durable notifications")
-                        self._check_own(notification.event)
-                        if notification.dropped:
-                            self.model.breach(f"a durable receiver lost something: {notification}")
-                        if self.stopping.is_set():
-                            break
+        with (
+            self.connect() as client,
+            client.listen(LISTENED_OWNER, durable="faults", timeout_s=0.5) as inbox,
+        ):
+            self._listening.wait(PATIENCE_S)
+            while self._threads[0].is_alive():  # the live listener, which waits for what is missing
+                for notification in inbox:
+                    self.count("durable notifications")
+                    self._check_own(notification.event)
+                    self.listeners.durable(notification)
 
     def _judge_notifications(self) -> None:
         """A notification says what the answer says; only what two lives have matched is repeated."""

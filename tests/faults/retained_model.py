@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 from catalogue_model import CatalogueModel
 
-from pubsub_cluster.workers.retained.process import ANSWER_S_MAX
+from pubsub_cluster.coordinator.events.retained import QUERY_SILENCE_S_MAX
 
 MARGIN_US = 2_000_000  # an event that ends so soon may be told of or not
 SETTLE_S = 4.0  # a death is counted by then
@@ -135,5 +135,5 @@ class RetainedModel:
 
 def _was_starved(asked: Moment) -> bool:
     """These searches take milliseconds, so only an overloaded host excuses one that passes its deadline."""
-    is_late = time.time() - asked.now_us / 1e6 >= ANSWER_S_MAX
+    is_late = time.time() - asked.now_us / 1e6 >= QUERY_SILENCE_S_MAX
     return is_late and os.getloadavg()[0] > 3 * len(os.sched_getaffinity(0))

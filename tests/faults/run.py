@@ -1,8 +1,9 @@
-"""Kill a cluster's processes under load and check everything that it says: ``make faults MINUTES=2``.
+"""Inject faults into a cluster under load and check everything that it says: ``make faults MINUTES=2``.
 
     python tests/faults/run.py --minutes 2
-    python tests/faults/run.py --kills 500                      (of all kinds together, in quick rounds)
-    python tests/faults/run.py --kills 500,100,100 --record     (workers, coordinators, tuners)
+    python tests/faults/run.py --faults 1000 --record        (kills and the faults of `disturber` together)
+    python tests/faults/run.py --kills 500                   (only kills, of all kinds, in quick rounds)
+    python tests/faults/run.py --kills 500,100,100           (workers, coordinators, tuners)
 
 Prints one line of counts. Ends with status 1, and says why, when a promise was broken: an acknowledged
 change lost or undone, a batch lost or answered otherwise than the naive matcher does, anything shown to
@@ -12,23 +13,29 @@ another tenant, or a process, segment or socket left behind. SIGUSR1 shows where
 from __future__ import annotations
 
 import argparse
+import contextlib
 import faulthandler
 import itertools
 import os
 import random
 import shutil
 import signal
-import socket
 import statistics
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).parents[2]))  # for `tests.support`, when this is run as a script
+
+import httpx
 import numpy as np
 from catalogue_model import Answer
-from killer import COMPILER, COORDINATOR, KEEPER, RETAINER, TUNER, WORKER, Killer
+from disturber import CHANCES as DISTURBANCES
+from disturber import Disturber, small_volume
+from killer import COMPILER, COORDINATOR, GATEWAY, KEEPER, RETAINER, TUNER, WORKER, Killer
 from load import PATIENCE_S, Load
 from outcome import BREACHES_SHOWN, Outcome
 from tenant_loads import tenant_loads, total_counts
@@ -39,19 +46,27 @@ from pubsub_cluster.client import session
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.shm.segments.owner import list_segments
 from pubsub_cluster.system.fault_points import VARIABLE
+from tests.support.proxy import Proxy, free_port
 
 SNAPSHOT_AFTER = 50  # changes at rest; ten times as many under load: every few seconds
 RESTORES = 4
-CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1}
+CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1, GATEWAY: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
 those who do not come by their instant live on."""
-ROUND_CHANCES = {KEEPER: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8}
+ROUND_CHANCES = {KEEPER: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8, GATEWAY: 0.2}
 """For a total count: each kind's chance to die in a round, before a worker or the coordinator does.
 Their restarts overlap."""
 ROUNDS_PER_COORDINATOR = 5  # more would wait for the growing delay between a worker's restarts
 ROUND_POINT_WAIT_S = 0.5
 ROUND_PAUSE_S = 0.12  # of publishers and churners, which leaves the CPUs to the restarts
+FROZEN_SHARE = 0.08  # of the children to kill are frozen instead
+FROZEN_S_MAX = 3.0  # until the cluster replaces them; above the longest pause
 COUNTS_SHOWN = (
+    *DISTURBANCES,
+    "frozen processes replaced",
+    "writes refused on a full volume",
+    "durable notifications",
+    "live notifications lost and reported",
     "batches answered",
     "events judged",
     "changes acknowledged",
@@ -85,11 +100,13 @@ def endless(draw: random.Random) -> Iterator[list[str]]:
         yield draw.choices(list(CHANCES), list(CHANCES.values()))
 
 
-def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int) -> Iterator[list[str]]:
-    """Yield whom to kill in each round until so many of each, or in all, were."""
+def by_counts(
+    draw: random.Random, killer: Killer, wanted: dict[str, int] | int, others: Counter[str]
+) -> Iterator[list[str]]:
+    """Yield whom to kill in each round until so many of each, or in all with `others`, were."""
     if isinstance(wanted, int):
         endings = itertools.cycle([[COORDINATOR]] + [[WORKER]] * (ROUNDS_PER_COORDINATOR - 1))
-        while killer.kills.total() < wanted:
+        while killer.kills.total() + others.total() < wanted:
             yield [kind for kind, chance in ROUND_CHANCES.items() if draw.random() < chance] + next(endings)
         return
     while True:
@@ -97,8 +114,8 @@ def by_counts(draw: random.Random, killer: Killer, wanted: dict[str, int] | int)
         left = {kind: number for kind, number in left.items() if number > 0}
         if not left:
             return
-        others = sum(left.values()) / 20  # the retainer and the keeper have no number
-        yield draw.choices([*left, RETAINER, KEEPER], [*left.values(), others, others])
+        rest = sum(left.values()) / 20  # the retainer and the keeper have no number
+        yield draw.choices([*left, RETAINER, KEEPER], [*left.values(), rest, rest])
 
 
 def run(
@@ -111,8 +128,9 @@ def run(
     churners: int = 1,
     with_resizes: bool = True,
     with_restores: bool = True,
+    is_mixed: bool = False,
 ) -> Outcome:
-    """Run a cluster under load and kill; either for some time or until so many kills are done."""
+    """Run a cluster under load and kill, for some time or so often; `is_mixed` adds the other faults."""
     draw = random.Random(seed)
     outcome = Outcome("faults", seed, list(CHANCES), COUNTS_SHOWN)
     begin_s = time.monotonic()
@@ -122,28 +140,48 @@ def run(
     before = os.environ.get(VARIABLE), session.SILENCE_S
     os.environ[VARIABLE], session.SILENCE_S = str(points_dir), CLIENT_SILENCE_S
     breach = outcome.breaches.append
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        listen = f"tcp://127.0.0.1:{probe.getsockname()[1]}"
+    listen = f"tcp://127.0.0.1:{free_port()}"
+    resources = contextlib.ExitStack()
+    volume = base / "volume"
+    can_fill = resources.enter_context(small_volume(volume))
+    proxy = resources.enter_context(contextlib.closing(Proxy(listen)))
     cluster = Cluster(
-        base / "data",
+        volume / "data",
         shards=shards,
         replicas=replicas,
         retune_interval_s=1.0,
         start_timeout_s=300.0,
         snapshot_after=SNAPSHOT_AFTER,
         listen=listen,
+        http="127.0.0.1:0",
+        worker_silence_s=FROZEN_S_MAX,
     )
     killer = Killer(cluster, points_dir, draw, breach)
+    disturber = Disturber(killer, proxy, volume if can_fill else None, seed, breach)
     loads: list[Load] = []
     try:
         cluster.start()
-        loads = tenant_loads(cluster, draw, killer.kills, outcome.breaches)
+        loads = tenant_loads(cluster, proxy.endpoint, draw, killer.kills, outcome.breaches)
         for number, load in enumerate(loads):
             if isinstance(kills, int):
                 load.pause_s, killer.point_wait_s = ROUND_PAUSE_S, ROUND_POINT_WAIT_S
+            load.was_full_since = disturber.was_full_since
             load.start(publishers, churners, seed + number, with_resizes)
-        plan = endless(draw) if kills is None else by_counts(draw, killer, kills)
+        for load in loads:
+            _wait_for_progress(load)
+        if is_mixed:
+            killer.frozen_share = FROZEN_SHARE
+            disturber.start()
+        plan = endless(draw) if kills is None else by_counts(draw, killer, kills, disturber.counts)
         _kill_for(plan, killer, loads, draw, None if seconds is None else time.monotonic() + seconds)
+        while is_mixed and not (disturber.has_done_each or outcome.breaches):
+            _wait_for_progress(draw.choice(loads))
+        disturber.stop()
+        for load in loads:
+            _wait_for_progress(load, "notifications")
+        httpx.get(
+            f"{cluster.started['http']['url']}/healthz", timeout=PATIENCE_S, trust_env=False
+        ).raise_for_status()
         for load in loads:
             load.stop()
             load.judge()
@@ -159,8 +197,9 @@ def run(
     except Exception as error:
         breach(f"the run ended early: {type(error).__name__}: {error}")
     finally:
+        disturber.stop()
         for load in loads:
-            load.stopping.set()
+            load.abandon()
         cluster.stop()
         os.environ.pop(VARIABLE)
         if before[0] is not None:
@@ -170,10 +209,12 @@ def run(
         breach(f"left behind: {left}")
     outcome.seconds = time.monotonic() - begin_s
     outcome.kills, outcome.named, outcome.restart_s = killer.kills, killer.named, killer.restart_s
-    outcome.counts = total_counts(loads)
+    outcome.counts = total_counts(loads) + disturber.counts
+    outcome.counts["frozen processes replaced"] = killer.frozen.total()
     if outcome.breaches:
-        sys.stderr.write(f"the data directory is kept: {base}\n")
-    else:
+        sys.stderr.write(f"the data directory is kept: {shutil.copytree(volume, base / 'kept')}\n")
+    resources.close()
+    if not outcome.breaches:
         shutil.rmtree(base, ignore_errors=True)
     return outcome
 
@@ -181,8 +222,6 @@ def run(
 def _kill_for(
     plan: Iterator[list[str]], killer: Killer, loads: list[Load], draw: random.Random, until_s: float | None
 ) -> None:
-    for load in loads:
-        _wait_for_progress(load)
     for kinds in plan:
         if until_s is not None and time.monotonic() >= until_s:
             break
@@ -194,18 +233,13 @@ def _kill_for(
         if len(loads[0].model.breaches) >= BREACHES_SHOWN:
             break  # more would tell nothing new
         time.sleep(draw.random() * 0.1)
-    for load in loads:
-        _wait_for_progress(load)
 
 
-def _wait_for_progress(load: Load) -> None:
-    start = load.counts["batches answered"]
+def _wait_for_progress(load: Load, counter: str = "batches answered") -> None:
+    start = load.counts[counter]
     changes = load.counts["changes acknowledged"]
     deadline_s = time.monotonic() + PATIENCE_S
-    while (
-        load.counts["batches answered"] < start + PROGRESS_BATCHES
-        or load.counts["changes acknowledged"] == changes
-    ):
+    while load.counts[counter] < start + PROGRESS_BATCHES or load.counts["changes acknowledged"] == changes:
         if time.monotonic() > deadline_s or len(load.model.breaches) >= BREACHES_SHOWN:
             load.model.breach(f"nothing moved for {PATIENCE_S} s")
             raise TimeoutError("the cluster is stuck")
@@ -275,6 +309,7 @@ def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
         return record.Figure(name, value, unit, target, seed=outcome.seed, workload=workload)
 
     found = [figure(f"{kind}s killed", outcome.kills[kind]) for kind in CHANCES]
+    found.append(figure("faults", outcome.kills.total() + sum(outcome.counts[one] for one in DISTURBANCES)))
     found.append(figure("kills at named instants", outcome.named.total()))
     found.append(figure("named instants hit", len(outcome.named)))
     found += [figure(name, outcome.counts[name]) for name in COUNTS_SHOWN]
@@ -289,23 +324,24 @@ def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
 def main() -> int:
     """Run as the command line says; return the exit status."""
     faulthandler.register(signal.SIGUSR1)  # where does it stand?
-    parser = argparse.ArgumentParser(description="Kill a cluster's processes under load; check every answer.")
+    parser = argparse.ArgumentParser(description="Inject faults under load; check every answer.")
     parser.add_argument("--minutes", type=float, default=2.0)
     parser.add_argument("--kills", help="a total, or workers,coordinators,tuners: until so many were killed")
+    parser.add_argument("--faults", type=int, help="until so many faults of all kinds were injected")
     parser.add_argument("--seed", type=int, default=None)
     parser.add_argument("--shards", type=int, default=2)
     parser.add_argument("--replicas", type=int, default=1)
     parser.add_argument("--record", action="store_true", help="write benchmarks/results/faults.csv")
     options = parser.parse_args()
     seed = options.seed if options.seed is not None else random.randrange(1 << 32)
-    kills = None
+    kills = options.faults
     if options.kills:
         numbers = [int(number) for number in options.kills.split(",")]
         kills = (
             numbers[0] if len(numbers) == 1 else dict(zip((WORKER, COORDINATOR, TUNER), numbers, strict=True))
         )
     seconds = None if kills else options.minutes * 60.0
-    outcome = run(seed, seconds, kills, options.shards, options.replicas)
+    outcome = run(seed, seconds, kills, options.shards, options.replicas, is_mixed=not options.kills)
     print(outcome.line())
     if options.record:
         record.write(

@@ -17,7 +17,7 @@ from pubsub_cluster.protocol.access import Role
 
 
 def tenant_loads(
-    cluster: Cluster, draw: random.Random, kills: Mapping[str, int], breaches: list[str]
+    cluster: Cluster, tcp_endpoint: str, draw: random.Random, kills: Mapping[str, int], breaches: list[str]
 ) -> list[Load]:
     """Create accounts; return loads for the owner, an account over TCP and a token on the local socket."""
     with cluster.client(timeout_s=PATIENCE_S) as owner:
@@ -25,7 +25,7 @@ def tenant_loads(
         owner.quota("remote", subscriptions=1_000_000)  # never reached, but its bookkeeping runs
     logins = {
         "default": {},
-        "remote": {"endpoint": cluster.config.listen, "credentials": remote},
+        "remote": {"endpoint": tcp_endpoint, "credentials": remote},
         "local": {"token": local["token"]},
     }
     expressions, events = random_expressions(draw, EXPRESSIONS), random_events(draw, EVENTS)

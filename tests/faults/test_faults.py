@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 
 import pytest
+from disturber import BLACK_HOLE, CONTENTION, PAUSE, RESET, STALL
 from killer import COORDINATOR, TUNER, WORKER
 from run import run
 
@@ -27,6 +28,15 @@ def test_a_few_kills_break_no_promise() -> None:
     assert outcome.counts["batches answered"] > 10
     assert outcome.counts["changes acknowledged"] > 100
     assert outcome.counts["notifications judged"] > 0
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.long
+def test_mixed_faults_lose_nothing_silently() -> None:
+    outcome = run(seed=1, kills=30, shards=1, with_resizes=False, with_restores=False, is_mixed=True)
+    assert not outcome.breaches, outcome.line()
+    assert outcome.kills[COORDINATOR] and outcome.counts["durable notifications"]
+    assert all(outcome.counts[kind] for kind in (RESET, STALL, BLACK_HOLE, PAUSE, CONTENTION))
 
 
 @pytest.mark.slow
