@@ -3,7 +3,8 @@
 #   make demo    install and run the flights demonstration       make test     the quick tests
 #   make test-all             make test, then make test-long: Spark, restarts, faults, benchmarks, the papers' matchers
 #   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
-#   make faults MINUTES=2     kill processes of a cluster under load in three tenants, check every answer; or KILLS=500
+#   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000
+#   make damage               flip bits in, and truncate, 10,000 stored files
 #   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
 #   make test-console         only the web console, in Chromium; SCREENSHOTS=folder keeps pictures
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
@@ -99,9 +100,13 @@ slow: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m slow $(PYTEST_FLAGS)
 
 faults: $(VENV)/.installed-dev
-	$(BIN)/python tests/faults/run.py --minutes $(MINUTES) $(addprefix --kills=,$(KILLS))
+	$(BIN)/python tests/faults/run.py --minutes $(MINUTES) $(addprefix --kills=,$(KILLS)) $(addprefix --faults=,$(FAULTS))
 
 MINUTES ?= 2
+
+.PHONY: damage
+damage: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.faults.damage --files 10000
 
 .PHONY: fuzz
 fuzz: $(VENV)/.installed-dev

@@ -24,7 +24,7 @@ PAUSE, FULL, CONTENTION = "processes paused", "volumes filled", "CPU contentions
 CHANCES = {RESET: 8, STALL: 2, BLACK_HOLE: 2, PAUSE: 8, FULL: 2, CONTENTION: 1}
 PAUSED = (COORDINATOR, WORKER, TUNER, RETAINER, KEEPER, COMPILER, GATEWAY)
 DURATION_S_MAX = 1.2
-REST_S_MAX = 1.0
+REST_S_MAX = 0.6
 VOLUME_MB = 1_024
 FULL_EFFECT_S = 5.0  # writes that were queued meanwhile may still fail
 SPIN = "import time\nend = time.monotonic() + {}\nwhile time.monotonic() < end: pass"

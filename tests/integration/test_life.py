@@ -167,7 +167,14 @@ def test_ctrl_c_leaves_nothing(tmp_data_dir: Path) -> None:
     assert "Traceback" not in output
     assert list_segments(cluster_id) == []
     left = sorted(path.name for path in tmp_data_dir.iterdir())
-    assert left == ["catalogue.sqlite", "catalogue.sqlite-lock", "marks", "outbox.sqlite", "owner.lock"]
+    assert left == [
+        "catalogue.sqlite",
+        "catalogue.sqlite-lock",
+        "marks",
+        "outbox.sqlite",
+        "owner.lock",
+        "reserve",
+    ]
 
 
 def test_a_directory_in_use_is_said_before_anything_starts(cluster: Cluster) -> None:
