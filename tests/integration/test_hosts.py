@@ -56,7 +56,7 @@ def test_ipv6_with_a_busy_multicast_port(monkeypatch):
     port, busy = occupy_next_port()
     endpoint = f"tcp://[::1]:{port}"
     with busy, Cluster(listen=endpoint, pin=False) as cluster:
-        with Client(endpoint=endpoint, timeout_s=60) as client:
+        with Client(endpoint=endpoint, timeout_s=60, notified_by="pubsub") as client:
             assert_notifies(client, "ann")
             wait_until(lambda: keepalive_sockets(port) >= 2, "keepalive at both ends", 30)
             shown = command("status", "--data", cluster.data_dir)

@@ -295,7 +295,7 @@ def test_an_account_with_an_owner_is_confined_to_it(login):
     for op, fields in (("listen", {}), ("listen", {"durable": "d"}), ("forget", {"durable": "d"})):
         with pytest.raises(ForbiddenError):
             ask(bob, op, {"owner": "ann", **fields})
-    assert matched(ann, {"x": 1}) == ["a", "b"]
+    assert matched(ann, {"x": 1}) == ["a"]
     assert (
         [one.id for one in bob.subscriptions()] == [one["id"] for one in bob.stats("subscription")] == ["b"]
     )

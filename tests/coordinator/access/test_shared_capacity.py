@@ -106,5 +106,5 @@ def test_a_full_outbox_drops_notifications_of_the_largest_backlog(limit):
     quiet, busy = outbox.make(QUIET, "d"), outbox.make(BUSY, "d")
     quiet.is_open = busy.is_open = True
     for number, owner in enumerate([QUIET] * 2 + [BUSY] * 10):
-        outbox.committed(outbox.stage(owner, str(number), {owner: [(0, 10)]}, 10).number)
+        outbox.committed(outbox.stage(owner, str(number), 0, {owner: [(0, 10)]}, 10).number)
     assert [(one.waiting_count, one.dropped) for one in (quiet, busy)] == [(2, 0), (3, 7)]
