@@ -231,7 +231,8 @@ def test_retriable_errors_are_logged_and_outlasted(broker, topics, cluster, capl
         "consumer.topic.metadata.propagation.max.ms": "0",
     }
     topics.send([cases.EVENT])
-    broker.fail_next(FETCH, [KafkaError.REQUEST_TIMED_OUT, KafkaError.NETWORK_EXCEPTION])
+    # Several of each: librdkafka ignores the response to a fetch that a pause or a seek has outdated.
+    broker.fail_next(FETCH, [KafkaError.REQUEST_TIMED_OUT, KafkaError.NETWORK_EXCEPTION] * 5)
     with (
         cluster.client() as client,
         running(topics.bridge(client, cases.SHORT_SESSION | properties)) as until,
@@ -248,7 +249,7 @@ def test_retriable_errors_are_logged_and_outlasted(broker, topics, cluster, capl
 
 def test_an_error_that_is_not_retriable_ends_the_bridge(broker, topics, cluster):
     topics.send([cases.EVENT])
-    broker.fail_next(FETCH, [KafkaError.TOPIC_AUTHORIZATION_FAILED])
+    broker.fail_next(FETCH, [KafkaError.TOPIC_AUTHORIZATION_FAILED] * 1000)
     with (
         cluster.client() as client,
         pytest.raises(PubSubError, match="Kafka reported an error"),
