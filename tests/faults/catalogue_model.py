@@ -180,12 +180,16 @@ class CatalogueModel:
     def live(self) -> list[str]:
         """Return the ids that exist after all changes."""
         with self._lock:
-            return [name for name, found in self._changes.items() if found[-1].expression is not None]
+            return [
+                name for name, found in self._changes.items() if found and found[-1].expression is not None
+            ]
 
     def gone(self) -> list[str]:
-        """Return the ids that were removed."""
+        """Return the ids that were removed, or whose creation was refused."""
         with self._lock:
-            return [name for name, found in self._changes.items() if found[-1].expression is None]
+            return [
+                name for name, found in self._changes.items() if not found or found[-1].expression is None
+            ]
 
     # ---- answers -------------------------------------------------------------------------------
 

@@ -357,7 +357,7 @@ def test_from_an_open_port_through_a_crash_and_a_restore(tmp_path, monkeypatch, 
             assert ("WARNING" in text) == (check_access(cluster.config)[0].state == "warning")
             return "WARNING" in text
 
-        owner, anonymous = connect(), connect(endpoint)
+        owner, anonymous = connect(), connect(endpoint, notified_by="pubsub")
         assert connect(token=owner.temporary_token()["token"]).whoami()["roles"] == sorted(ROLES)
         assert is_warned()
         harmless = set(REQUESTS) - {"stop"}
