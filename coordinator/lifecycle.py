@@ -59,7 +59,7 @@ def _run(
         if status != AGAIN:
             return status
         on_ready = None
-        pool = lives[0].scheduler.pool_manager.pool
+        pool = lives[0].parts.scheduler.pool_manager.pool
         config = replace(config, shards=pool.shards, replicas=pool.replica_count)
         lives = []
         gc.collect()  # reference cycles would keep the old segments mapped

@@ -37,9 +37,8 @@ class Lives:
                 outer.living.append(weakref.ref(self))
                 self.itself = self  # as the parts of a coordinator know each other
                 self.is_stopped = False
-                self.scheduler = SimpleNamespace(
-                    pool_manager=SimpleNamespace(pool=SimpleNamespace(shards=3, replica_count=2))
-                )
+                pools = SimpleNamespace(pool=SimpleNamespace(shards=3, replica_count=2))
+                self.parts = SimpleNamespace(scheduler=SimpleNamespace(pool_manager=pools))
                 at.get(f"made {len(outer.living)}", lambda: None)()
 
             def stop(self) -> None:

@@ -1,0 +1,293 @@
+"""Constructs the coordinator's components and connects them. `server` runs them."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.access.control import AccessControl
+from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
+from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.events.batches import BatchService
+from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.gateway_process import GatewayProcess
+from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
+from pubsub_cluster.coordinator.handlers.listen import ListenHandler
+from pubsub_cluster.coordinator.handlers.publish import PublishHandler
+from pubsub_cluster.coordinator.handlers.schema import SchemaHandler
+from pubsub_cluster.coordinator.handlers.status import matching_status
+from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
+from pubsub_cluster.coordinator.handlers.tune import TuneHandler
+from pubsub_cluster.coordinator.incidents import Incidents
+from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService
+from pubsub_cluster.coordinator.maintenance.layout_import import open_store
+from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.storage.clock import Clock
+from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
+from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
+from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
+from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
+from pubsub_cluster.coordinator.transport.frontend import Frontend
+from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
+from pubsub_cluster.coordinator.transport.reply_cache import ReplyCache
+from pubsub_cluster.coordinator.tuning.layout_builds import LayoutBuildService
+from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
+from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
+from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
+from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
+from pubsub_cluster.coordinator.watchdog import Watchdog, Watched
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.system.cpus import pinnable_cpus
+
+
+class Components:
+    """Everything that one coordinator owns; the parameters and errors are those of `Coordinator`.
+
+    `config` is fixed at start: the current schema, with extensions, is `registry.schema`.
+    """
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        jobs: dict[int, Job],
+        gateway: GatewayProcess | None,
+        carry_out: CarryOut,
+        restart: Callable[[], None],
+    ) -> None:
+        self.config, self.gateway = config, gateway
+        self._jobs, self.carry_out, self._restart = jobs, carry_out, restart
+        self.started_s = time.monotonic()
+        self.started_us = time.time_ns() // 1_000
+        self.resources = Resources(config)
+        try:
+            self._open()
+        except BaseException:
+            self.resources.close()
+            raise
+
+    def _open(self) -> None:
+        resources = self.resources
+        self.access = AccessControl(Accounts(resources.data_dir))
+        self.store = open_store(self.config, resources.data_dir)
+        given_schema = self.config.schema
+        self.config = config = with_stored_schema(resources.config, self.store)
+        self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
+        self.registry.linter.real_clock = not config.injected_clock
+        timeouts_s = config.task_timeout_s, config.worker_silence_s
+        self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
+        self.activity = ActivityRecorder(self.scheduler.pool_manager)
+        self.layouts = LayoutReports()
+        self.tuner = TunerState(resources.owner, RebuildPolicy(config.retune_interval_s))
+        self.self_check = SelfCheck(config.self_check_rows)
+        self.reply_cache = ReplyCache()
+        self.refusals = RefusalLog()
+        self.frontend = Frontend([resources.client_endpoint], config.limits, self.access.is_valid)
+        self.backend = Backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
+        self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
+        self.delivery = Dispatcher(self.frontend.offer, self.multicast)
+        heard = self.delivery.listeners, self.multicast.membership
+        self.groups = GroupManager(resources.owner, *heard, config.schema, config.limits)
+        clock = Clock(config.injected_clock, self.store.marks)
+        self.matched = MatchCounters(lambda: self.registry.next_handle)
+        self.batches = BatchService(config, resources.slab, self.delivery, self.groups, self.matched, clock)
+        self.retained = RetainedService(config, self.backend, self.batches.now_us)
+        self._open_background_work(given_schema)
+        self._open_handlers()
+        self.watchdog = Watchdog(self._children, config.worker_silence_s)
+        self.incidents = Incidents(self._incident_counts, time.monotonic())
+
+    def _open_background_work(self, given_schema: Schema) -> None:
+        self.runtime_settings = RuntimeSettings(
+            config=self.config,
+            backend=self.backend,
+            tuner=self.tuner,
+            self_check=self.self_check,
+            multicast=self.multicast,
+            groups=self.groups,
+            data_dir=self.resources.data_dir,
+        )
+        self.building = LayoutBuildService(
+            resources=self.resources,
+            backend=self.backend,
+            scheduler=self.scheduler,
+            registry=self.registry,
+            tuner=self.tuner,
+            runtime_settings=self.runtime_settings,
+            self_check=self.self_check,
+            groups=self.groups,
+            multicast=self.multicast,
+            carry_out=self.carry_out,
+            is_publishing=self._is_publishing,
+        )
+        self.maintenance = MaintenanceService(
+            config=self.config,
+            resources=self.resources,
+            store=self.store,
+            registry=self.registry,
+            scheduler=self.scheduler,
+            given_schema=given_schema,
+            jobs=self._jobs,
+            restart=self._restart,
+            take_statistics=self.runtime_settings.take_statistics,
+            outbox_damage_found=lambda count, records: self.durable.damage_found(count, records),
+        )
+
+    def _open_handlers(self) -> None:
+        resources, config = self.resources, self.config
+        self.durable = self.delivery.durable = DurableService(
+            OutboxStore(resources.data_dir, config.durability, self.store.was_interrupted),
+            OutboxQuotas.of(config),
+            self.delivery.keep,
+            self.delivery.pushed,
+            self.frontend.offer,
+            self.frontend.send,
+            lambda record, error: self.publishing.kept(record, error),
+        )
+        self.accounts = AccountHandler(
+            resources=self.resources,
+            access=self.access,
+            frontend=self.frontend,
+            backend=self.backend,
+            multicast=self.multicast,
+            subscription_quotas=SubscriptionQuotas(self.access.accounts, self.registry, self.store),
+            publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.receivers),
+        )
+        self.accounts.listen()
+        self.publishing: PublishHandler = PublishHandler(
+            resources=self.resources,
+            frontend=self.frontend,
+            reply_cache=self.reply_cache,
+            refusals=self.refusals,
+            batches=self.batches,
+            scheduler=self.scheduler,
+            registry=self.registry,
+            retained=self.retained,
+            delivery=self.delivery,
+            multicast=self.multicast,
+            carry_out=self.carry_out,
+            quotas=self.accounts.publish_quotas,
+            activity=self.activity,
+            release_chunk=self.building.sample_or_release,
+            report_latency=lambda latency_s, now_s: self.changes.backpressure.answered(latency_s, now_s),
+        )
+        self.change_handler = ChangeHandler(
+            resources=self.resources,
+            frontend=self.frontend,
+            reply_cache=self.reply_cache,
+            refusals=self.refusals,
+            registry=self.registry,
+            store=self.store,
+            retained=self.retained,
+            quotas=self.accounts.subscription_quotas,
+            audit=self.access.audit,
+            is_publishing=self.publishing.is_in_use,
+        )
+        self.changes = self.change_handler.queue
+        self._compiler = Compiler(self.backend)
+        self.changes.compile_with(self._compiler)
+        self.listen_handler = ListenHandler(config=self.config, delivery=self.delivery, durable=self.durable)
+        self.schema_handler = SchemaHandler(
+            config=self.config,
+            store=self.store,
+            registry=self.registry,
+            groups=self.groups,
+            retained=self.retained,
+            backend=self.backend,
+            scheduler=self.scheduler,
+            carry_out=self.carry_out,
+        )
+        self.tune_handler = TuneHandler(
+            config=self.config,
+            scheduler=self.scheduler,
+            tuner=self.tuner,
+            runtime_settings=self.runtime_settings,
+            maintenance=self.maintenance,
+            layouts=self.layouts,
+            multicast=self.multicast,
+        )
+
+    def _is_publishing(self, now_s: float) -> bool:
+        return self.publishing.is_in_use(now_s)
+
+    def status(self) -> dict[str, Any]:
+        """Collect every component's status."""
+        epochs = self.building.epochs
+        return {
+            **matching_status(self.resources, self.scheduler, self.registry, self.backend, self.tuner),
+            "uptime_s": round(time.monotonic() - self.started_s, 3),
+            "epochs": {"moves": epochs.moves, "busy": epochs.busy, **epochs.last},
+            "batches_open": len(self.batches.open),
+            "queues": {**self.publishing.queue_depths(), "changes": self.changes.item_count},
+            "change_share": round(self.changes.backpressure.share(time.monotonic()), 3),
+            "latency": {
+                "publish": self.publishing.latency.to_json(),
+                "change": self.change_handler.latency.to_json(),
+            },
+            "refusals": self.refusals.status(),
+            "http": None if self.gateway is None else self.gateway.status,
+            "watchdog": self.watchdog.status(),
+            "incidents": self.incidents.status(),
+            "notifications_missed": self.listen_handler.missed_count,
+            "listeners": self.delivery.listeners.count,
+            "multicast": {**self.multicast.status(), "forming": self.groups.status()},
+            "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
+            "access": self.access.status(self.config.listen),
+            "durable_receivers": self.durable.status(),
+            "retained": self.retained.status(),
+            "self_check": self.self_check.status(),
+            "durable": self.maintenance.status(),
+            "encoder": self.layouts.encoder(),
+        }
+
+    def _children(self) -> Iterator[Watched]:
+        """Yield every child process. The scheduler has its own deadlines for workers."""
+        now_s, pid = time.monotonic(), self.backend.pid
+        for worker_idx in self.scheduler.workers:
+            yield Watched(f"worker {worker_idx}", pid(worker_idx))
+        yield Watched("tuner", pid(TUNER), is_overdue=self.tuner.hangs(now_s))
+        yield Watched("keeper", self.maintenance.pid)
+        yield self.retained.watched(now_s)
+        yield self._compiler.watched()
+        if self.gateway is not None:
+            yield self.gateway.watched()
+
+    def _incident_counts(self) -> dict[str, int]:
+        return {
+            "notifications_dropped": self.delivery.dropped,
+            "notifications_missed": self.listen_handler.missed_count,
+            "durable_dropped": self.durable.outbox.dropped.total(),
+            "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
+            "retained_lost": self.retained.lost,
+            "unresponsive_children": self.watchdog.kill_count,
+        }
+
+    def close(self) -> None:
+        """Close the components. The steps run in reverse order, even if some fail."""
+        with contextlib.ExitStack() as steps:
+            steps.callback(self.refusals.flush)
+            steps.callback(self.incidents.flush)
+            steps.callback(self.access.audit.tick, math.inf)
+            steps.callback(self.resources.close)
+            steps.callback(self.frontend.close)
+            steps.callback(self.multicast.close)
+            steps.callback(self.durable.close)
+            steps.callback(self.changes.committed, math.inf)
+            steps.callback(self.store.close)
+            steps.callback(self.backend.close)
+            steps.callback(self.maintenance.close)

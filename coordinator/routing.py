@@ -1,0 +1,165 @@
+"""Checks the rights of each client request and routes it to its handler."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
+from pubsub_cluster.coordinator.components import Components
+from pubsub_cluster.coordinator.handlers.describe import describe, list_page
+from pubsub_cluster.coordinator.handlers.resize import resize
+from pubsub_cluster.coordinator.handlers.search import search
+from pubsub_cluster.coordinator.handlers.stats import stats
+from pubsub_cluster.coordinator.handlers.status import greeting
+from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
+from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
+from pubsub_cluster.language.errors import (
+    AuthenticationError,
+    BusyError,
+    ForbiddenError,
+    PubSubError,
+)
+from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
+from pubsub_cluster.system.fault_points import fault_point
+
+WORK = (Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE)
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class RequestRouter:
+    """Answers requests, or hands them to a component that answers later.
+
+    Attributes
+    ----------
+    refuses_work : bool
+        Set while the cluster stops.
+    """
+
+    def __init__(self, parts: Components, stop: Callable[[], None]) -> None:
+        self.parts, self._stop = parts, stop
+        self.refuses_work = False
+
+    @fault_point("client.message")
+    def handle(self, identity: bytes, message: Message | PublishRequest | PubSubError, now_s: float) -> None:
+        """Handle a request, or report why it could not be read."""
+        parts = self.parts
+        if isinstance(message, PubSubError):
+            parts.resources.count.add("messages_refused", 1)
+            parts.refusals.add("requests", message.code, message.condition)
+            request = str(message.fields.get("request", ""))
+            parts.frontend.send(identity, Reply({}, error=message).frames(request))
+            return
+        try:
+            reply = self._route(identity, message, now_s)
+            frames = None if reply is None else reply.frames(message.request)
+        except PubSubError as error:
+            parts.refusals.add("requests", error.code, error.condition)
+            if error.code == "bad_message":
+                parts.resources.count.add("messages_refused", 1)
+            if isinstance(error, AuthenticationError | ForbiddenError):
+                parts.access.denied(identity, message.op, error)
+            frames = Reply({}, error=error).frames(message.request)
+        except Exception as error:  # includes replies that cannot be encoded
+            log.exception("request %s failed", message.op)
+            frames = defect(f"the request `{message.op}` failed", error).frames(message.request)
+        if frames is not None:
+            parts.frontend.send(identity, frames)
+
+    def _route(self, identity: bytes, message: Message | PublishRequest, now_s: float) -> Reply | None:
+        parts = self.parts
+        who = parts.access.check(identity, message)
+        if who.scope.tenant != DEFAULT_TENANT:
+            needs_layout_engine(parts.config, "has only the default tenant")
+        if self.refuses_work and message.op in WORK:
+            raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
+        if isinstance(message, PublishRequest):
+            return parts.publishing.submit(identity, message, now_s, who.scope)
+        log.debug("request %s: %s", message.request, message.op)
+        header = message.header
+        match Op(message.op):
+            case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE as op:
+                return parts.change_handler.submit(identity, message, op, who)
+            case Op.LISTEN | Op.UNLISTEN | Op.ACKNOWLEDGE | Op.FORGET as op:
+                return parts.listen_handler.answer(identity, message, op, who)
+            case Op.DESCRIBE:
+                with_text = header.get("expressions") is True
+                return Reply(
+                    {"results": describe(parts.registry, parts.store, header["ids"], with_text, who)}
+                )
+            case Op.LIST:
+                return Reply(list_page(parts.registry, parts.store, header.get("after"), who.scope))
+            case Op.HELLO:
+                parts.frontend.allow_multipart(identity, header.get("replies") is True)
+                return Reply(greeting(parts.resources, parts.registry.schema))
+            case Op.PING if len(header) > 2:
+                return parts.listen_handler.ping(header, who)
+            case Op.SAMPLE:
+                recent = parts.publishing.recent[who.scope.tenant]
+                return Reply({"schema": parts.registry.schema.to_json()}, [recent.encoded()])
+            case Op.SEARCH:
+                return Reply(search(parts.registry, parts.store, header, who.scope))
+            case Op.HISTORY:
+                return Reply(parts.activity.history(who.scope.tenant, header.get("since", 0)))
+            case Op.TAIL:
+                return Reply(parts.activity.tail(who.scope.tenant, header.get("after", 0)))
+            case Op.STATUS:
+                return Reply(self._status_for(who))
+            case Op.WHOAMI:
+                return Reply({"result": who.to_json()})
+            case Op.ACCOUNT:
+                return Reply({"result": parts.accounts.answer(header)})
+            case Op.STATS:
+                items = stats(parts.registry, parts.matched, parts.delivery.counters, header, who.scope)
+                return Reply({"since": parts.started_us, "items": items})
+            case Op.TUNE:
+                return Reply(parts.tune_handler.answer(header, message.request))
+            case Op.SCHEMA:
+                return self._once(identity, message, who, parts.schema_handler.answer)
+            case Op.RESIZE:
+                resize(parts.resources, parts.scheduler, parts.carry_out, header)
+            case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
+                if op is Op.RESTORE:  # its subscriptions may be outside the engine's language
+                    needs_layout_engine(parts.config, "cannot restore a backup")
+                job = parts.maintenance.submit(
+                    op.value, message.request, header.get("path"), header.get("sample")
+                )
+                return Reply({"job": job.number})
+            case Op.JOB:
+                return Reply(parts.maintenance.job(header["job"]))
+            case Op.STOP:
+                self._stop()
+        return Reply({})  # also the reply to a ping
+
+    def _once(
+        self, identity: bytes, message: Message, who: Principal, answer: Callable[[dict[str, Any]], Any]
+    ) -> Reply:
+        """Answer a request that would fail if it were repeated; a retry gets the first reply."""
+        if message.header.get("action") == "show":
+            return Reply(answer(message.header))
+        key = (message.op, who.label, repr(message.header))
+        if isinstance(known := self.parts.reply_cache.begin(key, identity, message.request), Reply):
+            return known
+        reply = None
+        try:
+            reply = Reply(answer(message.header))
+        finally:
+            self.parts.reply_cache.finish(key, reply or Reply({}), keep=reply is not None)
+        return reply
+
+    def _status_for(self, who: Principal) -> dict[str, Any]:
+        """Return the status without other tenants' names and events; a named tenant gets only its own."""
+        parts = self.parts
+        if who == LOCAL_OWNER:
+            return parts.status()
+        tenant = who.scope.tenant
+        if tenant == DEFAULT_TENANT:
+            status = parts.status()
+            if not parts.registry.is_all_in(who.scope) or who.account is not None:
+                status["self_check"]["wrong"] = []
+        else:
+            status = parts.accounts.tenant_status(tenant)
+            status["subscriptions"] = status["usage"]["subscriptions"]
+        return {**status, "durable_receivers": parts.durable.status(tenant)}
