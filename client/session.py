@@ -325,7 +325,8 @@ class Session:
 
     def _wait(self, done: Callable[[], bool], timeout_s: float) -> None:
         """Block until a message may have arrived or `done` may hold."""
-        self._transport.wait(timeout_s)
+        if not self._transport.readable:
+            self._transport.wait(timeout_s)
 
     def _turn(self) -> None:
         """Read messages before handling timeouts: replies may have queued up between calls."""
@@ -337,6 +338,8 @@ class Session:
                     self.connection.lost(time.monotonic())
                 break
             self._do(self.connection.receive(frames, time.monotonic()))
+            if not (self.connection.pending_count or self._listeners or is_lost):
+                break  # whatever else has arrived can wait for the next turn
         records = self._transport.records
         if records is not None and records.readable:
             self._take_records()

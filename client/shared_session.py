@@ -15,7 +15,6 @@ from functools import partial
 from typing import Any, TypeVar
 
 from pubsub_cluster.client.session import Session
-from pubsub_cluster.client.transport.sockets import wait_for
 
 T = TypeVar("T")
 _END: Any = object()
@@ -45,6 +44,7 @@ class SharedSession(Session):
         super().__init__(*args, **kwargs)
         self._turns = _Turns()
         self._turns_by_pid = {self._pid: self._turns}  # a fork may inherit a lock that is held
+        self._transport.wake_on(self._turns.wake_fd)
 
     def __enter__(self) -> None:
         pid = os.getpid()
@@ -54,6 +54,8 @@ class SharedSession(Session):
         if turns is not self._turns:
             self._turns = turns
             self._follow_fork()
+            if not self.closed:
+                self._transport.wake_on(turns.wake_fd)
 
     def __exit__(self, *_: object) -> None:
         turns = self._turns
@@ -104,8 +106,7 @@ class SharedSession(Session):
             return
         turns.watcher = done
         try:
-            ready = self.unlocked(wait_for, [self._transport.descriptor, turns.wake_fd], timeout_s)
-            if turns.wake_fd in ready:
+            if turns.wake_fd in self.unlocked(self._transport.wait, timeout_s):
                 os.eventfd_read(turns.wake_fd)
         finally:
             turns.watcher = None

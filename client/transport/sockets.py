@@ -5,11 +5,14 @@ listeners are gone, or which messages were lost in between. `is_lost` says when 
 
 Only `wait` blocks, with a timeout. A message is dropped if the send queue is full; `connection` resends
 unanswered requests.
+
+Asking a socket for its state takes system calls, so a socket is not asked while its descriptor is known to
+announce the next message.
 """
 
 from __future__ import annotations
 
-import errno
+import math
 import os
 import select
 import time
@@ -36,8 +39,14 @@ CONNECTION_ENDED = zmq.EVENT_DISCONNECTED | zmq.EVENT_CONNECT_RETRIED
 # Twelve days. With reconnection turned off (-1), ZeroMQ would discard the unread messages at a disconnect.
 RECONNECT_INTERVAL_MS = (1 << 30) - 1
 SELECT_DESCRIPTORS_MAX = 1_024
+DESCRIPTORS_MAX = 4  # three sockets and that of `wake_on`
 COPIED_SIZE_BYTES_MAX = 1 << 19
 """Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
+RECEIVED_COPY_SIZE_BYTES_MAX = 1 << 14
+"""Smaller frames are copied: they may be unaligned parts of a buffer that holds other messages too."""
+LOSS_CHECK_INTERVAL_S = 0.001
+"""A connection that was up so recently counts as up: it could as well end just after a check."""
+EPOLL_RESOLUTION_S = 0.001
 
 
 class Transport:
@@ -100,31 +109,54 @@ class Transport:
 
     def send(self, frames: Sequence[Buffer]) -> None:
         """Queue a message; large buffers are not copied and must not change before their answer."""
+        self._is_drained = False
+        send = self._socket.send
         try:
             if self._login.frame is not None:
-                self._socket.send(self._login.frame, NOT_LAST)
+                send(self._login.frame, NOT_LAST)
             for frame in frames[:-1]:
-                self._socket.send(frame, NOT_LAST, copy=memoryview(frame).nbytes < COPIED_SIZE_BYTES_MAX)
-            self._socket.send(frames[-1], LAST, copy=memoryview(frames[-1]).nbytes < COPIED_SIZE_BYTES_MAX)
+                send(frame, NOT_LAST, len(frame) < COPIED_SIZE_BYTES_MAX)
+            send(frames[-1], LAST, len(frames[-1]) < COPIED_SIZE_BYTES_MAX)
         except zmq.Again:
             self.unsent_count += 1
 
-    def wait(self, timeout_s: float) -> bool:
-        """Wait at most `timeout_s` for a message; return whether one arrived.
+    def wake_on(self, descriptor: int) -> None:
+        """Make `wait` return whenever `descriptor` is readable."""
+        self._epoll.register(descriptor, select.EPOLLIN)
 
-        Avoids ZeroMQ's `poll`, which has millisecond resolution and costs more than a receive.
+    def wait(self, timeout_s: float) -> dict[int, int]:
+        """Wait at most `timeout_s` and return the ready descriptors; check `readable` first.
+
+        It touches no socket, so other threads may use or close the transport meanwhile. ZeroMQ's `poll` would
+        not allow that, has millisecond resolution and costs more than a receive.
         """
-        end_s = time.monotonic() + timeout_s
-        while not self.readable:
-            left_s = end_s - time.monotonic()
-            if left_s <= 0.0:
-                return False
-            wait_for([self.descriptor], left_s)
-        return True
+        try:
+            if 0.0 < timeout_s <= EPOLL_RESOLUTION_S and self.descriptor < SELECT_DESCRIPTORS_MAX:
+                select.select([self.descriptor], (), (), timeout_s)
+                timeout_s = 0.0
+            elif timeout_s > EPOLL_RESOLUTION_S:
+                timeout_s -= EPOLL_RESOLUTION_S  # it is rounded up
+            ready = dict(self._epoll.poll(timeout_s if timeout_s > 0.0 else 0.0, DESCRIPTORS_MAX))
+        except (OSError, ValueError):
+            if not self._epoll.closed:
+                raise
+            return {}
+        self._loss_checked_s = -math.inf if self._monitor_descriptor in ready else time.monotonic()
+        return ready
 
-    def receive(self) -> list[bytes] | None:
+    def receive(self) -> list[Buffer] | None:
         """Return the next message, or None when none has arrived."""
-        return self._socket.recv_multipart(flags=LAST) if _has_message(self._socket) else None
+        socket = self._socket
+        self._is_drained = not _has_message(socket)
+        if self._is_drained:
+            return None
+        frames: list[Buffer] = []
+        while True:
+            frame = socket.recv(LAST, False)  # a `Frame` says whether more follow, which saves a call
+            is_small = len(frame) < RECEIVED_COPY_SIZE_BYTES_MAX
+            frames.append(frame.bytes if is_small else frame.buffer.toreadonly())
+            if not frame.more:
+                return frames
 
     def close(self) -> None:
         """Close the sockets at once."""
@@ -134,17 +166,19 @@ class Transport:
 
     @property
     def readable(self) -> bool:
-        """True when a message, a record or news of the connection has arrived."""
-        return (
-            _has_message(self._socket)
-            or _has_message(self._monitor)
-            or (self.records is not None and self.records.readable)
-        )
+        """True when a message or a record has arrived that `descriptor` may not announce."""
+        if not self._is_drained:
+            if _has_message(self._socket):
+                return True
+            self._is_drained = True
+        return self.records is not None and self.records.readable
 
     @property
     def is_lost(self) -> bool:
         """True once the connection has failed or ended. Messages from before may still be unread."""
-        return bool(self._events())
+        if time.monotonic() - self._loss_checked_s > LOSS_CHECK_INTERVAL_S:
+            self._events()
+        return self._events_seen != 0
 
     def refusal(self) -> AuthenticationError | None:
         """Return the error if the cluster has refused this socket's handshake."""
@@ -157,6 +191,7 @@ class Transport:
         )
 
     def _events(self) -> int:
+        self._loss_checked_s = time.monotonic()
         while _has_message(self._monitor):
             self._events_seen |= int(recv_monitor_message(self._monitor)["event"])
         return self._events_seen
@@ -180,6 +215,7 @@ class Transport:
         socket: zmq.Socket[bytes] = self._context.socket(zmq.DEALER)
         monitor: zmq.Socket[bytes] = self._context.socket(zmq.PAIR)
         self._socket, self._monitor, self._events_seen = socket, monitor, 0
+        self._monitor_descriptor, self._is_drained = monitor.fileno(), False
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
@@ -194,6 +230,7 @@ class Transport:
         monitor.connect(address)
         self._watch(socket)
         self._watch(monitor)
+        self._events()  # a descriptor announces messages only after its socket was found empty
         try:
             configure_tcp(socket, self._endpoint)
             socket.connect(self._endpoint)
@@ -213,19 +250,3 @@ def _destroy(attributes: dict[str, Any], pid: int) -> None:
 
 def _has_message(socket: zmq.Socket[bytes]) -> bool:
     return int(socket.getsockopt(EVENTS)) & READABLE != 0
-
-
-def wait_for(descriptors: list[int], timeout_s: float) -> list[int]:
-    """Wait for readable descriptors and return them; exact to the microsecond where `select` applies."""
-    timeout_s = max(timeout_s, 0.0)
-    if max(descriptors) >= SELECT_DESCRIPTORS_MAX:
-        poller = select.poll()
-        for descriptor in descriptors:
-            poller.register(descriptor, select.POLLIN)
-        return [descriptor for descriptor, _ in poller.poll(timeout_s * 1_000)]  # rounded up
-    try:
-        return select.select(descriptors, (), (), timeout_s)[0]
-    except OSError as error:
-        if error.errno != errno.EBADF:  # another thread may have closed the client
-            raise
-        return []

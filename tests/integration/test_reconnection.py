@@ -142,8 +142,7 @@ def test_a_client_that_is_never_closed_is_collected(site):
 
 
 def lose_the_reply(client, proxy):
-    transport = client._session._transport
-    assert transport.wait(WAIT_S_MAX) and transport.receive()
+    wait_until(client._session._transport.receive, "the reply has arrived")
     proxy.reset()
 
 
