@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import pairwise
-from typing import Any
+from typing import Annotated, Any
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -19,6 +21,16 @@ from pubsub_cluster.protocol.messages import Answer, Buffer, Message
 
 SPLIT_IDS_MIN = 64  # fewer are faster to decode one by one
 _OFFSET, _HANDLE = np.dtype(np.int64), np.dtype(np.uint64)
+_HANDLES = Answer.HANDLES  # looking up a member of an enumeration is slow
+_Count = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class _ReplyHeader(msgspec.Struct):
+    event_count: _Count
+    match_count: _Count
+    generation: _Count
+    version: _Count
+    refused: dict[Annotated[str, msgspec.Meta(pattern="^[0-9]+$")], dict[str, Any]] = {}
 
 
 class _OffsetCache:
@@ -121,92 +133,101 @@ def matches_from_reply(
     ProtocolError
         Buffers are missing or have another size than the header says.
     """
-    header = message.header
-    event_count = _count(header, "event_count")
-    match_count = _count(header, "match_count")
+    try:
+        header = msgspec.convert(message.header, _ReplyHeader)
+    except msgspec.ValidationError as error:
+        raise ProtocolError("the reply to `publish` has an invalid field", seen=str(error)) from None
+    event_count, match_count, buffers = header.event_count, header.match_count, message.buffers
     offsets: NDArray[np.int64] | None = None
     handles: NDArray[np.uint64] | None = None
     counts: NDArray[np.int64] | None = None
     ids: list[str] | None = None
-    buffers = message.buffers
-    if answer is Answer.COUNTS:
-        counts = _array(buffers, 0, _OFFSET, event_count)
-        offsets = np.zeros(event_count + 1, np.int64)
-        np.cumsum(counts, out=offsets[1:])
-    elif answer is Answer.HANDLES:
-        offsets, counts = _offsets(buffers, 0, event_count, match_count)
-        handles = _array(buffers, 1, _HANDLE, match_count)
+    if answer is _HANDLES:
+        _check_sizes(buffers, [event_count + 1, match_count, match_count + 1][: 2 + with_ids])
+        handles = np.frombuffer(buffers[1], _HANDLE)
+        if event_count == 1 and buffers[0] == (known := _offsets_of_one(match_count))[0]:
+            offsets, counts = known[1], known[2].copy()
+        else:
+            offsets, counts = _offsets(buffers, 0, match_count)
         if with_ids:
             ids = _ids(buffers, match_count)
-    refused = _refused(header)
-    refused.update(refused_here)
+    elif answer is Answer.COUNTS:
+        _check_sizes(buffers, [event_count])
+        counts = np.frombuffer(buffers[0], _OFFSET)
+        offsets = np.zeros(event_count + 1, np.int64)
+        np.cumsum(counts, out=offsets[1:])
+    refused: dict[int, PubSubError] = {}
+    if header.refused or refused_here:
+        refused = {int(event_idx): error_from_dict(body) for event_idx, body in header.refused.items()}
+        refused.update(refused_here)
     return Matches(
-        event_count,
-        match_count,
-        offsets,
-        handles,
-        counts,
-        refused,
-        _count(header, "generation"),
-        _count(header, "version"),
-        ids,
+        event_count, match_count, offsets, handles, counts, refused, header.generation, header.version, ids
     )
 
 
-def _count(header: Mapping[str, Any], name: str) -> int:
-    value = header.get(name)
-    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-        raise ProtocolError(f"the reply's field `{name}` is not a count", seen=value)
-    return value
+def _check_sizes(buffers: list[Buffer], counts: list[int]) -> None:
+    """Check that the first buffers hold these numbers of eight-byte items."""
+    if len(buffers) < len(counts):
+        raise ProtocolError("the reply lacks a buffer", seen=len(buffers), limit=len(counts))
+    for buffer_idx, count in enumerate(counts):
+        if len(buffers[buffer_idx]) != 8 * count:
+            raise ProtocolError(
+                f"the size of reply buffer {buffer_idx} does not match the header",
+                seen=len(buffers[buffer_idx]),
+                limit=8 * count,
+            )
 
 
-def _array(buffers: list[Buffer], buffer_idx: int, dtype: np.dtype[Any], count: int) -> NDArray[Any]:
-    if buffer_idx >= len(buffers):
-        raise ProtocolError("the reply lacks a buffer", seen=len(buffers), limit=buffer_idx + 1)
-    size_bytes = len(buffers[buffer_idx])  # of bytes
-    if size_bytes != count * dtype.itemsize:
-        raise ProtocolError(
-            f"the size of reply buffer {buffer_idx} does not match the header",
-            seen=size_bytes,
-            limit=count * dtype.itemsize,
-        )
-    return np.frombuffer(buffers[buffer_idx], dtype=dtype)
+@lru_cache(maxsize=256)
+def _offsets_of_one(match_count: int) -> tuple[bytes, NDArray[np.int64], NDArray[np.int64]]:
+    """Return the offsets of a single event, as bytes and as a read-only array, and its counts."""
+    data = np.array([0, match_count], _OFFSET).tobytes()
+    offsets = np.frombuffer(data, _OFFSET)
+    return data, offsets, offsets[1:]
 
 
-def _offsets(
-    buffers: list[Buffer], buffer_idx: int, count: int, end: int
-) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+def _offsets(buffers: list[Buffer], buffer_idx: int, end: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     """Return a buffer of ascending offsets, and their differences."""
-    offsets = _array(buffers, buffer_idx, _OFFSET, count + 1)
+    offsets = np.frombuffer(buffers[buffer_idx], _OFFSET)
     steps = offsets[1:] - offsets[:-1]
-    # Viewed as unsigned, a negative step exceeds `end`. A single step is covered by checking both ends.
-    ascending = count < 2 or int(np.maximum.reduce(steps.view(np.uint64))) <= end
-    if offsets[0] != 0 or offsets[-1] != end or not ascending:
-        raise ProtocolError(f"the reply's offsets in buffer {buffer_idx} do not run from 0 to {end}")
+    # Viewed as unsigned, a negative step exceeds `end`.
+    if offsets[0] != 0 or offsets[-1] != end or np.maximum.reduce(steps.view(np.uint64), initial=0) > end:
+        raise _bad_offsets(buffer_idx, end)
     return offsets, steps
 
 
+def _bad_offsets(buffer_idx: int, end: int) -> ProtocolError:
+    return ProtocolError(f"the reply's offsets in buffer {buffer_idx} do not run from 0 to {end}")
+
+
 def _ids(buffers: list[Buffer], match_count: int) -> list[str]:
-    size_bytes = memoryview(buffers[3]).nbytes if len(buffers) > 3 else 0
-    offsets = _offsets(buffers, 2, match_count, size_bytes)[0]
-    return decode_ids(offsets, bytes(buffers[3]) if len(buffers) > 3 else b"")
+    data = bytes(buffers[3]) if len(buffers) > 3 else b""
+    try:
+        if match_count >= SPLIT_IDS_MIN:
+            return decode_ids(_offsets(buffers, 2, len(data))[0], data)
+        bounds = memoryview(buffers[2]).cast("q").tolist()
+        if bounds[0] != 0 or bounds[-1] != len(data) or bounds != sorted(bounds):
+            raise _bad_offsets(2, len(data))
+        return _cut_ids(bounds, data)
+    except UnicodeDecodeError as error:
+        raise ProtocolError("an id in the reply is not UTF-8", seen=str(error)) from None
+
+
+def _cut_ids(bounds: list[int], data: bytes) -> list[str]:
+    if data.isascii():
+        text = data.decode()
+        return [text[first:stop] for first, stop in pairwise(bounds)]
+    return [data[first:stop].decode() for first, stop in pairwise(bounds)]
 
 
 def decode_ids(offsets: NDArray[np.int64], data: bytes) -> list[str]:
     """Return the texts ``data[offsets[i]:offsets[i + 1]]``, which cover all of the UTF-8 in `data`."""
     count = len(offsets) - 1
     if count < SPLIT_IDS_MIN or b"\0" in data:
-        return [data[first:stop].decode() for first, stop in pairwise(offsets.tolist())]
+        return _cut_ids(offsets.tolist(), data)
     # With a NUL between the ids, one decode and one split make all the strings.
     is_text = np.ones(len(data) + count - 1, np.bool_)
     is_text[offsets[1:-1] + np.arange(count - 1)] = False
     separated = np.zeros(len(is_text), np.uint8)
     separated[is_text] = np.frombuffer(data, np.uint8)
     return str(separated.data, "utf-8").split("\0")
-
-
-def _refused(header: Mapping[str, Any]) -> dict[int, PubSubError]:
-    refused = header.get("refused", {})
-    if not isinstance(refused, dict):
-        raise ProtocolError("the reply's field `refused` is not an object", seen=refused)
-    return {int(event_idx): error_from_dict(body) for event_idx, body in refused.items()}

@@ -6,14 +6,22 @@ headers in a list, buffers in one frame. Clients opt in to multipart replies in 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Literal
 
 import msgspec
 import orjson
 
 from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.protocol.messages import ERROR, FRAME_COUNT_MAX, MAGIC, REPLY, Buffer, Message
+from pubsub_cluster.protocol.messages import (
+    ERROR,
+    FRAME_COUNT_MAX,
+    MAGIC,
+    REPLY,
+    Buffer,
+    Message,
+    parse_message,
+)
 
 REPLIES, REQUESTS = "replies", "requests"
 REPLIES_SIZE_BYTES_MAX = 96 << 10
@@ -30,7 +38,14 @@ class _Requests(msgspec.Struct, forbid_unknown_fields=True):
     requests: list[msgspec.Raw]
 
 
+class _Replies(msgspec.Struct):
+    op: Literal["replies"]
+    sizes: list[list[int]]
+    replies: list[dict[str, Any]]
+
+
 _requests = msgspec.json.Decoder(_Requests).decode
+_replies = msgspec.json.Decoder(_Replies).decode
 
 
 def multipart_frames(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buffer]:
@@ -85,45 +100,53 @@ def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
     return [[MAGIC, bytes(request), *mine] for request, mine in zip(header.requests, buffers, strict=True)]
 
 
-def parse_replies(message: Message) -> Iterator[Message]:
-    """Yield the replies in a multipart message; raise `ProtocolError` if it is malformed."""
-    replies, sizes = message.header.get("replies"), message.header.get("sizes")
-    if not isinstance(replies, list) or not isinstance(sizes, list) or len(replies) != len(sizes):
-        raise ProtocolError("a multipart reply needs `replies` and `sizes` lists of equal length")
-    for header, buffers in zip(replies, _buffers_of(message.buffers, map(_sizes, sizes)), strict=True):
-        yield _answer(header, buffers)
+def parse_replies(frames: Sequence[Buffer]) -> list[Message]:
+    """Parse a message from the cluster: return the replies in a multipart message, or else the message.
+
+    Raises
+    ------
+    ProtocolError
+        The message is malformed.
+    """
+    header = None
+    if len(frames) == 3 and frames[0] == MAGIC:
+        try:
+            header = _replies(frames[1])
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            header = None
+    if header is None or len(header.replies) != len(header.sizes):
+        message = parse_message(frames)
+        if message.op != REPLIES:
+            return [message]
+        raise ProtocolError(
+            "a multipart reply needs `replies` and `sizes` lists of equal length, and one frame of buffers"
+        )
+    messages = []
+    for reply, buffers in zip(header.replies, _buffers_of(frames[2:], header.sizes), strict=True):
+        op, request = reply.get("op"), reply.get("request")
+        if op not in (REPLY, ERROR) or type(request) is not str:
+            raise ProtocolError("a multipart reply contains an invalid reply header", seen=reply)
+        messages.append(Message(op, request, reply, buffers))
+    return messages
 
 
-def _buffers_of(frames: Sequence[Buffer], sizes: Iterable[list[int]]) -> Iterator[list[Buffer]]:
-    """Yield the buffers of each message that shares a frame with others."""
+def _buffers_of(frames: Sequence[Buffer], sizes: list[list[int]]) -> list[list[Buffer]]:
+    """Return the buffers of each message that shares a frame with others."""
     if len(frames) != 1:
         raise ProtocolError(
             "a multipart message must have its buffers in one frame", seen=len(frames), limit=1
         )
     view, at = memoryview(frames[0]), 0
+    end = view.nbytes
+    found = []
     for buffer_sizes in sizes:
         buffers: list[Buffer] = []
         for size_bytes in buffer_sizes:
-            if not 0 <= size_bytes <= view.nbytes - at:
-                raise ProtocolError(
-                    "a buffer does not fit into the frame", seen=size_bytes, limit=view.nbytes - at
-                )
+            if not 0 <= size_bytes <= end - at:
+                raise ProtocolError("a buffer does not fit into the frame", seen=size_bytes, limit=end - at)
             buffers.append(view[at : at + size_bytes])
-            at += size_bytes + (-size_bytes & 7)
-        yield buffers
-    if at != view.nbytes:
-        raise ProtocolError("the sizes do not fill the frame", seen=at, limit=view.nbytes)
-
-
-def _sizes(sizes: Any) -> list[int]:
-    if not isinstance(sizes, list) or any(type(size_bytes) is not int for size_bytes in sizes):
-        raise ProtocolError("the buffer sizes of a reply are not a list of integers", seen=sizes)
-    return sizes
-
-
-def _answer(header: Any, buffers: list[Buffer]) -> Message:
-    if isinstance(header, dict):
-        op, request = header.get("op"), header.get("request")
-        if op in (REPLY, ERROR) and isinstance(request, str):
-            return Message(op, request, header, buffers)
-    raise ProtocolError("a multipart reply contains an invalid reply header", seen=header)
+            at += (size_bytes + 7) & -8
+        found.append(buffers)
+    if at != end:
+        raise ProtocolError("the sizes do not fill the frame", seen=at, limit=end)
+    return found

@@ -41,10 +41,9 @@ from pubsub_cluster.protocol.messages import (
     Buffer,
     Message,
     Op,
-    parse_message,
     request_frames,
 )
-from pubsub_cluster.protocol.multipart import REPLIES, parse_replies
+from pubsub_cluster.protocol.multipart import parse_replies
 
 SILENCE_S = 2.0
 SILENCE_S_MAX = 30.0
@@ -222,11 +221,11 @@ class Connection:
         ProtocolError
             The message is not of this protocol: something else answers at the endpoint.
         """
-        message = parse_message(frames)
+        messages = parse_replies(frames)
         self.heard_at_s = now_s
-        if message.op == REPLIES:
-            return _joined([self._receive_one(answer, now_s) for answer in parse_replies(message)])
-        return self._receive_one(message, now_s)
+        if len(messages) == 1:
+            return self._receive_one(messages[0], now_s)
+        return _joined([self._receive_one(message, now_s) for message in messages])
 
     def _receive_one(self, message: Message, now_s: float) -> Instructions:
         if message.op == NOTIFY:

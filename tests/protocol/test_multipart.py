@@ -35,9 +35,10 @@ buffers = st.lists(st.binary(max_size=20), max_size=3)
 def test_answers_come_out_as_they_went_in(contents: list[list[bytes]]) -> None:
     answers = [reply_frames(f"r{i}", {"n": i}, content) for i, content in enumerate(contents)]
     answers.append(error_frames("bad", LimitError("too many")))
-    message = parse_message(multipart_frames(REPLIES, answers))
+    frames = multipart_frames(REPLIES, answers)
+    message = parse_message(frames)
     assert (message.op, message.request) == (REPLIES, "")
-    *good, bad = parse_replies(message)
+    *good, bad = parse_replies(frames)
     assert [(one.op, one.request, one.header["n"]) for one in good] == [
         ("reply", f"r{i}", i) for i in range(len(contents))
     ]
@@ -70,9 +71,8 @@ GOOD = {"op": "reply", "request": "r"}
     ],
 )
 def test_what_does_not_fit_is_refused(header: dict[str, Any], frames: list[bytes]) -> None:
-    message = parse_message([MAGIC, orjson.dumps({"op": REPLIES, **header}), *frames])
     with pytest.raises(ProtocolError):
-        list(parse_replies(message))
+        parse_replies([MAGIC, orjson.dumps({"op": REPLIES, **header}), *frames])
 
 
 @given(st.lists(buffers, min_size=1, max_size=5))
