@@ -210,7 +210,7 @@ def request_frames(
     ProtocolError
         A field cannot be encoded, such as a lone surrogate or an integer beyond 64 bits.
     """
-    return [MAGIC, as_json({"op": op.value, "request": request, **fields}), *buffers]
+    return [MAGIC, as_json({"op": str(op), "request": request, **fields}), *buffers]
 
 
 def as_json(value: Any) -> bytes:

@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Mapping
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
 
+import msgspec
 import orjson
 
 from pubsub_cluster.language.errors import CallerError, EventError, LimitError
 from pubsub_cluster.protocol.batch.dense import DenseColumns, dense_columns
 from pubsub_cluster.protocol.batch.inputs import payload_of as payload_of
+from pubsub_cluster.protocol.batch.payload import single_document
 from pubsub_cluster.protocol.messages import PACKED_SIZE_BYTES_MAX, Answer, Buffer, packed
 
 Batch: TypeAlias = Any
 """Events, columns, a frame, JSON or a `Payload`; see `payload_of`."""
 
+PACKED_ROWS_SIZE_BYTES_MAX = 16 << 10
+"""Above this, copying two buffers into one frame costs more than the second frame."""
+_two_offsets = struct.Struct("<2q").pack
 _SPLIT = "Split the batch. `publish` does that itself for a frame or an iterator."
 _ANSWERS = {answer.value: answer for answer in Answer}
 
 
-class Publication(NamedTuple):
+class Publication(msgspec.Struct):
     """A batch, ready to be sent.
 
     Attributes
@@ -27,7 +33,7 @@ class Publication(NamedTuple):
     fields : dict
         Header fields.
     buffers : list of bytes-like
-        Those of many columns are packed into one frame.
+        Small ones, and those of many columns, are packed into one frame.
     answer : Answer
     with_ids : bool
     refused : dict of int to EventError
@@ -67,12 +73,18 @@ def publication_of(
     EventError
         Unsupported batch type.
     """
-    if with_ids and answer is not Answer.HANDLES:
+    if with_ids and answer != "handles":
         raise CallerError(
             "ids=True requires handles", seen=answer.value, remedy='Publish with answer="handles".'
         )
-    header = {"batch": None, "answer": answer.value, "ids": with_ids, **fields}
-    if type(batch) is dict and len(batch) > 2:
+    header = {"batch": None, "answer": str(answer), "ids": with_ids, **fields}
+    if (single := single_document(batch)) is not None:
+        size_bytes = len(single[1])
+        if size_bytes + 16 <= min(size_bytes_max, PACKED_ROWS_SIZE_BYTES_MAX):
+            header["batch"], header["sizes"] = {"format": single[0], "event_count": 1}, (16, size_bytes)
+            frame = _two_offsets(0, size_bytes) + single[1] + bytes(-size_bytes & 7)
+            return Publication(header, [frame], answer, with_ids, {})
+    elif type(batch) is dict and len(batch) > 2:
         dense = dense_columns(batch, PACKED_SIZE_BYTES_MAX)
         if dense is not None:
             _check_size(dense.event_count, events_max, len(dense.block), size_bytes_max)
@@ -82,7 +94,9 @@ def publication_of(
     size_bytes = payload.size_bytes
     _check_size(payload.header["event_count"], events_max, size_bytes, size_bytes_max)
     buffers = list(payload.buffers)
-    if len(buffers) > 2 and size_bytes <= PACKED_SIZE_BYTES_MAX:
+    if len(buffers) > 1 and size_bytes <= (
+        PACKED_SIZE_BYTES_MAX if len(buffers) > 2 else PACKED_ROWS_SIZE_BYTES_MAX
+    ):
         header["sizes"], frame = packed(buffers)
         buffers = [frame]
     return Publication(header, buffers, answer, with_ids, dict(payload.refused))

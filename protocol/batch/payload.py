@@ -61,7 +61,8 @@ _INTEGER_TYPES = {
         ("uint16", "int32"),
     )
 }
-_LONG_LINE_BYTES = 512  # shorter lines are copied as fast as they are located
+_IN_PLACE_SIZE_BYTES_MIN = 1 << 14  # fewer lines are copied faster than NumPy locates them
+_PLAIN_TYPES = {str, int, float, bool, type(None), dict, list}
 _NIL = b"\xc0"  # MessagePack; stands for an event that could not be encoded
 
 
@@ -159,6 +160,29 @@ def payload_from_documents(format: str, documents: list[bytes]) -> Payload:
     return _rows_payload(format, documents, {})
 
 
+def single_document(batch: Any) -> tuple[str, bytes] | None:
+    """Return the format and document of a batch that is plainly one event, a dict or a line; else None."""
+    kind = type(batch)
+    if kind is list and len(batch) == 1 and type(batch[0]) is dict:
+        batch = batch[0]
+    elif kind is bytes or kind is str:
+        line = batch if kind is bytes else json_bytes(batch)
+        if line.startswith(b"{") and line.find(b"\n", 0, -1) < 0:
+            return "json", line.rstrip()
+        return None
+    elif kind is not dict or not _is_plain_event(set(map(type, batch.values()))):
+        return None
+    try:
+        return "msgpack", _ENCODER.encode(batch)
+    except ENCODE_ERRORS:
+        return None
+
+
+def _is_plain_event(value_types: set[type]) -> bool:
+    """Return whether a dict with such values cannot be columns, as one with an array or only lists may."""
+    return value_types <= _PLAIN_TYPES and not value_types <= {list}
+
+
 def document_from_dict(event: dict[str, Any]) -> bytes:
     """Return one event as MessagePack; raises `EventError` if `payload_from_dicts` refuses it."""
     try:
@@ -171,20 +195,18 @@ def document_from_dict(event: dict[str, Any]) -> bytes:
 
 
 def _lines_in_place(document: bytes) -> Payload | None:
-    """Return long, regular NDJSON lines without copying them; each event keeps its line end."""
-    at, size = document.find(b"\n") + 1, len(document)
-    if at < _LONG_LINE_BYTES or not _is_json(document[:at]):
+    """Return regular NDJSON lines without copying them; each event keeps its line end."""
+    size = len(document)
+    if size < _IN_PLACE_SIZE_BYTES_MIN or not _is_json(document[: document.find(b"\n") + 1]):
         return None
-    starts, brace = [0], ord("{")
-    while 0 < at < size:
-        if document[at] != brace:
-            return None
-        starts.append(at)
-        at = document.find(b"\n", at) + 1
-    offsets = np.array([*starts, size], "<i8").tobytes()
+    data = np.frombuffer(document, np.uint8)
+    starts = np.flatnonzero(data[:-1] == ord("\n")) + 1
+    if not (data[starts] == ord("{")).all():
+        return None
+    offsets = np.concatenate(([0], starts, [size]), dtype="<i8").tobytes()
     if size + len(offsets) > DEFAULT_LIMITS.batch_size_bytes_max:
         return None  # it may fit without its line ends
-    return Payload({"format": "json", "event_count": len(starts)}, [offsets, document], {})
+    return Payload({"format": "json", "event_count": len(starts) + 1}, [offsets, document], {})
 
 
 def payload_from_columns(columns: Any) -> Payload:
