@@ -52,7 +52,7 @@ def new_client(
 def closing_clients(consumer: Consumer, producer: Producer, settings: Settings) -> Iterator[None]:
     """On exit, commit the stored offsets, leave the group and drop undelivered records.
 
-    Raises `PubSubError` if that commit fails, unless another error is on its way.
+    Raises `PubSubError` if that commit fails, unless another exception is already being raised.
     """
     commit_error: KafkaError | None = KafkaError(KafkaError._TIMED_OUT, f"no answer in {CLOSE_S_MAX:.0f} s")
 

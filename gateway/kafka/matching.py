@@ -29,7 +29,7 @@ class _Part:
 
 
 class MatchRequest:
-    """A batch on its way through the cluster. No call waits for longer than it is told to."""
+    """A batch that has been sent to the cluster. No call waits for longer than it is told to."""
 
     def __init__(self, client: Client, documents: list[bytes]) -> None:
         self._client = client
