@@ -19,13 +19,12 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     DamagedError,
     check_structure,
     check_tables,
+    create_tables,
     read_meta,
     read_number,
     read_state,
     table_definitions,
     transaction,
-    write_meta,
-    write_state,
 )
 from pubsub_cluster.shm.files.change_groups import NO_CHANGES
 
@@ -157,7 +156,7 @@ def prepare(connection: sqlite3.Connection) -> None:
     """Create the tables, or migrate them from one of `READABLE_FORMATS`, in one transaction."""
     if not table_definitions(connection):
         with transaction(connection):
-            _create(connection, LogState(uuid.uuid4().hex))
+            create_tables(connection, TABLES, STORE_FORMAT, LogState(uuid.uuid4().hex))
     elif not _is_current(connection):
         check_structure(connection)  # new checksums must not hide old damage
         with transaction(connection):
@@ -165,13 +164,6 @@ def prepare(connection: sqlite3.Connection) -> None:
                 _migrate(connection)
             except (TypeError, KeyError) as error:
                 raise DamagedError(f"a record is damaged: {error}") from None
-
-
-def _create(connection: sqlite3.Connection, state: LogState) -> None:
-    for definition in TABLES.values():
-        connection.execute(definition)
-    write_meta(connection, "format", STORE_FORMAT)
-    write_state(connection, state)
 
 
 def _migrate(connection: sqlite3.Connection) -> None:
@@ -187,7 +179,7 @@ def _migrate(connection: sqlite3.Connection) -> None:
     )
     connection.execute("DROP TABLE meta")
     connection.execute("ALTER TABLE changes RENAME TO old_changes")
-    _create(connection, state)
+    create_tables(connection, TABLES, STORE_FORMAT, state)
     reached = 0
     for columns in _take_old_rows(connection):
         origin = columns.get("request"), columns.get("first_item") or 0, columns.get("refused")

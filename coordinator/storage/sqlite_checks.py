@@ -50,6 +50,16 @@ def table_definitions(connection: sqlite3.Connection) -> dict[str, str]:
     return dict(connection.execute("SELECT name, sql FROM sqlite_master WHERE type = 'table'"))
 
 
+def create_tables(
+    connection: sqlite3.Connection, tables: Mapping[str, str], format: str, state: msgspec.Struct
+) -> None:
+    """Create the tables of a format, and write its name and the first state row."""
+    for definition in tables.values():
+        connection.execute(definition)
+    write_meta(connection, "format", format)
+    write_state(connection, state)
+
+
 def check_tables(connection: sqlite3.Connection, expected: Mapping[str, str]) -> None:
     """Raise `DamagedError` unless these tables are defined as expected."""
     found = table_definitions(connection)

@@ -21,14 +21,13 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     DamagedError,
     check_structure,
     check_tables,
+    create_tables,
     is_damage,
     read_meta,
     read_number,
     read_state,
     table_definitions,
     transaction,
-    write_meta,
-    write_state,
 )
 
 OUTBOX_FORMAT = "2"
@@ -178,7 +177,7 @@ def prepare(connection: sqlite3.Connection) -> None:
     """
     if not table_definitions(connection):
         with transaction(connection):
-            _create(connection, OutboxState())
+            create_tables(connection, TABLES, OUTBOX_FORMAT, OutboxState())
     elif not _is_current(connection):
         check_structure(connection)  # new checksums must not hide old damage
         _begin_migration(connection)
@@ -188,13 +187,6 @@ def prepare(connection: sqlite3.Connection) -> None:
 
 def _is_current(connection: sqlite3.Connection) -> bool:
     return read_meta(connection, "format") == OUTBOX_FORMAT.encode()
-
-
-def _create(connection: sqlite3.Connection, state: OutboxState) -> None:
-    for definition in TABLES.values():
-        connection.execute(definition)
-    write_meta(connection, "format", OUTBOX_FORMAT)
-    write_state(connection, state)
 
 
 def _begin_migration(connection: sqlite3.Connection) -> None:
@@ -210,7 +202,7 @@ def _begin_migration(connection: sqlite3.Connection) -> None:
         connection.execute("DROP TABLE meta")
         connection.execute("DROP TABLE receivers")
         connection.execute("ALTER TABLE records RENAME TO old_records")
-        _create(connection, state)
+        create_tables(connection, TABLES, OUTBOX_FORMAT, state)
         for receiver in receivers:
             insert_receiver(connection, receiver)
 
