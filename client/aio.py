@@ -11,7 +11,7 @@ import inspect
 import math
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
 from typing import Any, overload
@@ -24,10 +24,16 @@ from pubsub_cluster.client.notifications import Notification, check_owner
 from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import AsyncPending
 from pubsub_cluster.client.session import Session
-from pubsub_cluster.client.transport.connection import NOTHING, Instructions
+from pubsub_cluster.client.transport.connection import NOTHING, Instructions, Request
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Credentials, Login, login_for
 from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
+from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT, Buffer, Op
+from pubsub_cluster.protocol.multipart import (
+    REQUESTS,
+    REQUESTS_MAX,
+    REQUESTS_SIZE_BYTES_MAX,
+    multipart_frames,
+)
 
 
 class AsyncSession(Session):
@@ -40,6 +46,33 @@ class AsyncSession(Session):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at_s = math.inf
         self._turn_is_due = False
+        self._unsent: list[list[Buffer]] = []
+        self._unsent_bytes = 0
+
+    def publish_combined(self, fields: Mapping[str, Any], buffers: Sequence[Buffer]) -> Request:
+        """Submit a publish request; all those of one event loop iteration are sent in one message.
+
+        The handshake must be complete, and the buffers must be bytes.
+        """
+        self._check_open()
+        request, instructions = self.connection.submit(
+            Op.PUBLISH, fields, buffers, time.monotonic(), self.timeout_s
+        )
+        if not request.is_sent:  # it follows the handshake of a new connection
+            self._do(instructions)
+            return request
+        size_bytes = sum(map(len, request.frames))
+        if len(self._unsent) == REQUESTS_MAX or self._unsent_bytes + size_bytes > REQUESTS_SIZE_BYTES_MAX:
+            self._send_combined()
+        self._unsent.append(request.frames)
+        self._unsent_bytes += size_bytes
+        self._turn_soon()
+        return request
+
+    def _send_combined(self) -> None:
+        if unsent := self._unsent:
+            self._unsent, self._unsent_bytes = [], 0
+            self._transport.send(unsent[0] if len(unsent) == 1 else multipart_frames(REQUESTS, unsent))
 
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""
@@ -87,6 +120,7 @@ class AsyncSession(Session):
         self._turn_is_due = False
         if self.closed:
             return
+        self._send_combined()
         try:
             self._turn()
         except PubSubError as error:  # something else answers at the endpoint
