@@ -35,8 +35,10 @@ class GatewayProcess:
     """A running gateway. Raises `StartError` if its packages, certificate or port are unavailable."""
 
     def __init__(self, config: ClusterConfig, address: str) -> None:
-        if not all(map(importlib.util.find_spec, ("fastapi", "uvicorn"))):
-            raise StartError("--http needs FastAPI and uvicorn", remedy="Run `pip install '.[http]'`.")
+        if not all(map(importlib.util.find_spec, ("fastapi", "uvicorn", "httptools", "uvloop"))):
+            raise StartError(
+                "--http needs FastAPI, uvicorn, httptools and uvloop", remedy="Run `pip install '.[http]'`."
+            )
         self._arguments = [f"--data={config.data_dir}", *_tls_arguments(config)]
         host, port = http_address(address)
         self._socket = _listen(host, port)

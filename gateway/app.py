@@ -19,6 +19,7 @@ from pubsub_cluster.gateway.api import checks, events, notifications, operations
 from pubsub_cluster.gateway.api.listening import Feeds
 from pubsub_cluster.gateway.api.models import Problem
 from pubsub_cluster.gateway.console.routes import router as console_router
+from pubsub_cluster.gateway.http.admissions import Admissions
 from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
@@ -58,6 +59,7 @@ def create_app(data_dir: Path) -> FastAPI:
     )
     app.state.data_dir = data_dir
     app.state.callers = Callers(data_dir)
+    app.state.admissions = Admissions()
     app.state.feeds = Feeds()
     app.state.drain = Drain()
     app.state.evaluation_lock = asyncio.Lock()
@@ -92,9 +94,9 @@ async def _index() -> FileResponse:
 
 
 @contextlib.asynccontextmanager
-async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
+async def _lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     # This client has every right, so it must never carry a caller's request.
     async with AsyncClient(app.state.data_dir) as app.state.owner_client:
         app.state.readiness = operations.Readiness(app.state.owner_client)
-        yield
+        yield {"admissions": app.state.admissions}  # uvicorn passes this to each connection
         await app.state.callers.close()

@@ -47,7 +47,7 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
 
     config = uvicorn.Config(
         app,
-        loop="asyncio",
+        loop="uvloop",
         http=LimitedProtocol,
         ws="none",
         log_config=None,

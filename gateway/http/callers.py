@@ -16,6 +16,7 @@ from typing import Annotated, Any
 from fastapi import Depends, Request
 
 from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.language.errors import BusyError
 from pubsub_cluster.language.limits import Limits
 
@@ -28,7 +29,7 @@ class Caller:
 
     Attributes
     ----------
-    client : AsyncClient
+    client : PublishingClient
         Has the token's rights, and is shared by all its requests.
     identity : dict
         The reply to `whoami`.
@@ -44,15 +45,20 @@ class Caller:
         self.identity: dict[str, Any] = {}
         self.use_count = 0
 
-    def connect(self) -> AsyncClient:
+    def connect(self) -> PublishingClient:
         """Return a new client with the token's rights; close it after use."""
-        return AsyncClient(self._data_dir, timeout_s=TIMEOUT_S, notified_by="unicast", token=self._token)
+        return PublishingClient(self._data_dir, timeout_s=TIMEOUT_S, notified_by="unicast", token=self._token)
 
     @property
     def listening_client(self) -> AsyncClient:
         """A second connection, so that replies never queue behind notifications."""
         self._listening_client = self._listening_client or self.connect()
         return self._listening_client
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it can be closed; admitted requests are not in `use_count`."""
+        return not self.use_count and not self.client.has_pending
 
     async def verify(self, age_s_max: float) -> None:
         """Ask who holds the token, unless a recent answer exists; raises `AuthenticationError`."""
@@ -104,7 +110,7 @@ class Callers:
             await self._by_token.popitem()[1].close()
 
     async def _evict(self) -> None:
-        idle = next((token for token, caller in self._by_token.items() if not caller.use_count), None)
+        idle = next((token for token, caller in self._by_token.items() if caller.is_idle), None)
         if idle is None:
             raise BusyError("too many tokens are in use at once", limit=CALLERS_MAX, remedy="Retry later.")
         await self._by_token.pop(idle).close()

@@ -20,7 +20,12 @@ from pubsub_cluster.gateway.http.bodies import BodyBudget, Exchange
 from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.idempotency import ResponseCache
-from pubsub_cluster.gateway.http.responses import GET_ONLY_PATHS, URL_REMEDY, problem_response
+from pubsub_cluster.gateway.http.responses import (
+    GET_ONLY_PATHS,
+    SECURITY_HEADERS,
+    URL_REMEDY,
+    problem_response,
+)
 from pubsub_cluster.gateway.http.rights import check_rights, needed_rights
 from pubsub_cluster.gateway.http.uploads import Upload
 from pubsub_cluster.language.errors import AuthenticationError, CallerError, ClusterError, PubSubError
@@ -30,16 +35,6 @@ STATIC_PATH = "/static"
 OPEN_BODY_BYTES_MAX = 1 << 10
 BULK_BODY_BYTES_MAX = 64 << 20
 PUBLISHER_VERIFIED_S = 1.0
-SECURITY_HEADERS = (
-    (
-        b"content-security-policy",
-        b"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-        b"base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-    ),
-    (b"x-content-type-options", b"nosniff"),
-    (b"referrer-policy", b"no-referrer"),
-    (b"cache-control", b"no-store"),
-)
 _ORIGIN = re.compile(rb"https?://[^/]*", re.IGNORECASE)
 log = logging.getLogger("pubsub_cluster.gateway")
 
@@ -57,7 +52,7 @@ class GatewayMiddleware:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        started_s, has_responded = time.monotonic(), False
+        started_s, has_responded = scope.get("received_s", time.monotonic()), False
         scope = _normalised(scope)
         upload = Upload(scope, receive, send)
 
@@ -66,9 +61,8 @@ class GatewayMiddleware:
             if message["type"] == "http.response.start":
                 has_responded = True
                 message = {**message, "headers": [*message["headers"], *SECURITY_HEADERS]}
-                route = getattr(scope.get("route"), "name", None) or "none"
-                metrics.RESPONSES.labels(route, message["status"]).inc()
-                metrics.DURATION.labels(route).observe(time.monotonic() - started_s)
+                route = getattr(scope.get("route"), "name", None) or scope.get("route_name", "none")
+                metrics.RESPONSES.add(route, message["status"], time.monotonic() - started_s)
             await exchange.write(upload.send, message)
 
         with Exchange(self._budget) as exchange:
@@ -89,6 +83,10 @@ class GatewayMiddleware:
             await send({"type": "http.response.body"})
 
     async def _serve(self, request: Request, exchange: Exchange, send: Send) -> None:
+        if (started := request.scope.get("started")) is not None:  # admitted, and already sent
+            await request.receive()  # an unread body would close the connection
+            await (await started.response())(request.scope, request.receive, send)
+            return
         _check_url(request.scope["raw_path"] + b"?" + request.scope["query_string"])
         path = request.scope["path"]
         if path in OPEN_PATHS or path.startswith(f"{STATIC_PATH}/"):

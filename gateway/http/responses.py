@@ -30,12 +30,27 @@ GET_ONLY_PATHS = frozenset({"/v1/notifications"})
 """Their GET has side effects, so they do not answer HEAD."""
 REPORTED_MAX = 1_000
 """Entries in each list of errors or warnings in a response."""
+SECURITY_HEADERS = (
+    (
+        b"content-security-policy",
+        b"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+        b"base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    (b"x-content-type-options", b"nosniff"),
+    (b"referrer-policy", b"no-referrer"),
+    (b"cache-control", b"no-store"),
+)
 SIZE_LIMITS = ("body_size_bytes_max", "batch_size_bytes_max", "events_per_batch_max")
 
 
-def json_response(body: Any, status: int = 200) -> Response:
+def json_body(body: Any) -> bytes:
     """Encode plain values or dataclasses, without FastAPI's slow conversion pass."""
-    return Response(msgspec.json.encode(body) + b"\n", status, media_type="application/json")
+    return msgspec.json.encode(body) + b"\n"
+
+
+def json_response(body: Any, status: int = 200) -> Response:
+    """Return a response with a `json_body`."""
+    return Response(json_body(body), status, media_type="application/json")
 
 
 def status_of(error: PubSubError) -> int:

@@ -1,0 +1,39 @@
+"""The gateway's client, which can publish without a task and combines concurrent publishes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.client.batches.encoding import publication_of
+from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.protocol.messages import Answer
+
+
+class PublishingClient(AsyncClient):
+    """An `AsyncClient` with the two halves of `publish` as separate calls."""
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether a request awaits its reply."""
+        return self._session.connection.pending_count > 0
+
+    def start_publish(
+        self,
+        body: bytes,
+        answer: Answer,
+        options: dict[str, Any],
+        limits: tuple[int, int],
+        on_finish: Callable[[], object] | None,
+    ) -> Request:
+        """Publish JSON, with ids if `answer` is handles; `limits` are those of bytes and events."""
+        fields = self._batch_fields(None) | options
+        publication = publication_of(body, answer, answer is Answer.HANDLES, fields, *limits)
+        request = self._session.publish_combined(publication.fields, publication.buffers)
+        request.on_finish = on_finish
+        return request
+
+    async def finish(self, request: Request) -> None:
+        """Wait until a request has its reply; raise its error if it has failed."""
+        await self._session.wait(request)
