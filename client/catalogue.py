@@ -154,8 +154,6 @@ class CatalogueCalls:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._id_count = 0
-        self._batch_limits = (0, 0)
-        self._batch_limits_of: dict[str, Any] | None = None
 
     async def limit(self, name: str) -> int:
         """Return one of the cluster's limits."""
@@ -167,14 +165,7 @@ class CatalogueCalls:
 
     async def batch_limits(self) -> tuple[int, int]:
         """Return the maximum bytes and events per batch."""
-        hello = await self._session.hello()
-        if hello is not self._batch_limits_of:
-            self._batch_limits = (
-                await self.limit("batch_size_bytes_max"),
-                await self.limit("events_per_batch_max"),
-            )
-            self._batch_limits_of = hello
-        return self._batch_limits
+        return await self.limit("batch_size_bytes_max"), await self.limit("events_per_batch_max")
 
     def new_id(self, prefix: str) -> str:
         """Return an id that is unique across clients."""

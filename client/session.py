@@ -90,7 +90,7 @@ class Session:
         self._callbacks = CallbackQueue()
         self._looked_s = -math.inf
         self._callback_count = 0
-        self._checked_hello: dict[str, Any] | None = None
+        self._checked_hello: dict[str, Any] = {}
         self._waited_after: dict[str, Any] | None = None
 
     def __enter__(self) -> None:
@@ -153,7 +153,8 @@ class Session:
 
     async def send(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer] = ()) -> Request:
         """Send a request without waiting for its answer."""
-        await self.hello()
+        if self.connection.hello is not self._checked_hello or self.closed or self._pid != os.getpid():
+            await self.hello()
         start_s = time.monotonic()
         if self._transport.is_lost and self._waited_after is not self.connection.hello:
             # Perhaps long ago, and the caller may not come back to read the handshake. Once per outage.
@@ -173,7 +174,8 @@ class Session:
         try:
             await self._pump(lambda: request.finished, request.deadline_s + 1.0)
         finally:
-            self.connection.forget(request)
+            if not request.finished:
+                self.connection.forget(request)
         if request.error is not None:
             raise request.error
         assert request.reply is not None
@@ -315,39 +317,46 @@ class Session:
     async def _pump(self, done: Callable[[], bool], deadline_s: float) -> None:
         """Handle messages and timers until `done` or the deadline, then run callbacks."""
         while not done() and not self.closed:
-            self._turn()
             now_s = time.monotonic()
-            if now_s >= deadline_s or done():
+            self._wait(done, min(self._wake_at_s(), deadline_s, now_s + HEARTBEAT_S) - now_s)
+            if self.closed or self._turn() >= deadline_s:
                 break
-            wake_s = min(self._wake_at_s(), deadline_s, now_s + HEARTBEAT_S)
-            self._wait(done, wake_s - now_s)
-        self._run_callbacks()
+        if self.connection.finished or self._callbacks:
+            self._run_callbacks()
 
     def _wait(self, done: Callable[[], bool], timeout_s: float) -> None:
         """Block until a message may have arrived or `done` may hold."""
         if not self._transport.readable:
             self._transport.wait(timeout_s)
 
-    def _turn(self) -> None:
-        """Read messages before handling timeouts: replies may have queued up between calls."""
-        is_lost = self._transport.is_lost  # first, so that the connection's last messages are read
+    def _turn(self) -> float:
+        """Read messages, which may have queued up between calls, then handle timeouts; return the time."""
+        connection, transport = self.connection, self._transport
+        is_lost = transport.is_lost  # first, so that the connection's last messages are read
         for _ in range(MESSAGES_PER_ROUND_MAX):
-            frames = self._transport.receive()
+            frames = transport.receive()
+            now_s = time.monotonic()
             if frames is None:
                 if is_lost:
-                    self.connection.lost(time.monotonic())
+                    connection.lost(now_s)
                 break
-            self._do(self.connection.receive(frames, time.monotonic()))
-            if not (self.connection.pending_count or self._listeners or is_lost):
+            if (instructions := connection.receive(frames, now_s)) is not NOTHING:
+                self._do(instructions)
+            if not (connection.pending_count or self._listeners or is_lost):
                 break  # whatever else has arrived can wait for the next turn
-        records = self._transport.records
-        if records is not None and records.readable:
+        if transport.records is not None and transport.records.readable:
             self._take_records()
-        now_s = time.monotonic()
-        self._do(self.connection.tick(now_s))
+        if now_s >= connection.due_s:
+            self._do(connection.tick(now_s))
+        if self._listeners or self._unreported_count or self._gaps.wake_at_s < math.inf:
+            self._follow_gaps(now_s)
+        return now_s
+
+    def _follow_gaps(self, now_s: float) -> None:
+        """Settle the listeners' gaps, and report their losses to the cluster."""
         if not self._gaps:
             self._gaps.rest()
-        elif settled := self._gaps.tick(records, now_s):
+        elif settled := self._gaps.tick(self._transport.records, now_s):
             self._take_records()
             for listener in settled:
                 listener.tick(now_s)

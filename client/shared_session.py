@@ -104,12 +104,20 @@ class SharedSession(Session):
             finally:
                 del turns.sleepers[woken]
             return
+        # Like `unlocked`, which costs more; the new watcher has no reason to wake anybody but sleepers.
         turns.watcher = done
+        if turns.sleepers:
+            self._wake_others()
+        depth, turns.depth = turns.depth, 0
+        for _ in range(depth):
+            turns.lock.release()
         try:
-            if turns.wake_fd in self.unlocked(self._transport.wait, timeout_s):
+            if turns.wake_fd in self._transport.wait(timeout_s):
                 os.eventfd_read(turns.wake_fd)
         finally:
-            turns.watcher = None
+            for _ in range(depth):
+                turns.lock.acquire()
+            turns.depth, turns.watcher = depth, None
 
     def _wake_others(self) -> None:
         turns = self._turns

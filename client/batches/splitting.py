@@ -17,6 +17,8 @@ from pubsub_cluster.protocol.batch.slicing import slice_payload
 
 ITERATOR_EVENTS = 8_192
 """Events read from an iterator at a time."""
+ATOMIC_TYPES = frozenset({list, dict, bytes, str})
+"""The common types of batches that are never split."""
 
 
 def is_splittable(batch: Any) -> bool:

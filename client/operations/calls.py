@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Literal, TypeAlias, TypeVar
 
 from pubsub_cluster.client.batches.encoding import Batch, Publication, answer_of, publication_of
-from pubsub_cluster.client.batches.splitting import is_splittable, joined_matches, split_batch
+from pubsub_cluster.client.batches.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.client.catalogue import CatalogueCalls, Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity
 from pubsub_cluster.client.matches import Matches, matches_from_reply
@@ -40,6 +40,7 @@ PENDING_MAX = 512
 
 AnswerName: TypeAlias = Literal["handles", "counts", "none"]
 _Pending = TypeVar("_Pending")
+_PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 
 
 class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls):
@@ -50,6 +51,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         self._publisher = publisher
         self._catalogue = CatalogueCalls(session)
         self._units: UnitCheck | None = None
+        self._limits = (0, 0)  # bytes and events per batch
+        self._limits_hello: dict[str, Any] = {}  # the reply that they are from
+        self._batch_count = 0
 
     @property
     def publisher(self) -> str:
@@ -267,17 +271,14 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         LimitError, BusyError, PoisonBatchError, ReplyTimeoutError
             The batch as a whole was not matched. A refused event is in `Matches.refused` instead.
         """
-        if not is_splittable(batch):
-            return report_refused(await self._publish(batch, answer, ids, batch_id, at, valid_until), strict)
-        parts: list[Matches] = []
-        try:
-            for payload in split_batch(batch, *await self._catalogue.batch_limits()):
-                part_id = f"{batch_id}#{len(parts)}" if parts and batch_id is not None else batch_id
-                parts.append(await self._publish(payload, answer, ids, part_id, at, valid_until))
-        except PubSubError as error:
-            error.fields["published_count"] = sum(map(len, parts))
-            raise
-        return report_refused(joined_matches(parts), strict)
+        if type(batch) not in ATOMIC_TYPES and is_splittable(batch):
+            matches = await self._publish_parts(batch, answer, ids, batch_id, at, valid_until)
+        else:
+            publication = await self._publication(batch, answer, ids, batch_id, at, valid_until)
+            request = await self._session.send(_PUBLISH, publication.fields, publication.buffers)
+            reply = await self._session.wait(request)
+            matches = matches_from_reply(reply, publication.answer, ids, publication.refused)
+        return report_refused(matches, strict) if matches.refused else matches
 
     async def dry_run(self, batch: Batch) -> Matches:
         """Return what `publish` would with ``ids=True``, but notify nobody and count no match."""
@@ -333,7 +334,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
 
     # -- helpers -----------------------------------------------------------------------------------
 
-    async def _publish(
+    async def _publish_parts(
         self,
         batch: Batch,
         answer: AnswerName,
@@ -342,9 +343,17 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         at: int | None,
         valid_until: Validity | None,
     ) -> Matches:
-        publication = await self._publication(batch, answer, ids, batch_id, at, valid_until)
-        message = await self._session.ask(Op.PUBLISH, publication.fields, publication.buffers)
-        return _matches(message, publication)
+        parts: list[Matches] = []
+        try:
+            for payload in split_batch(batch, *await self._catalogue.batch_limits()):
+                part_id = f"{batch_id}#{len(parts)}" if parts and batch_id is not None else batch_id
+                publication = await self._publication(payload, answer, ids, part_id, at, valid_until)
+                reply = await self._session.ask(_PUBLISH, publication.fields, publication.buffers)
+                parts.append(_matches(reply, publication))
+        except PubSubError as error:
+            error.fields["published_count"] = sum(map(len, parts))
+            raise
+        return joined_matches(parts)
 
     async def _publication(
         self,
@@ -355,11 +364,10 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         at: int | None,
         valid_until: Validity | None = None,
     ) -> Publication:
-        size_bytes_max, events_max = await self._catalogue.batch_limits()
-        if self._units is None:
-            schema = (await self._session.hello()).get("schema")
-            self._units = UnitCheck(Schema.from_json(schema) if schema else EMPTY_SCHEMA)
-        if self._units.pending:
+        session = self._session
+        if session.connection.hello is not self._limits_hello:
+            await self._read_hello()
+        if self._units is not None and self._units.pending:
             batch = payload_of(batch)
             self._units.look_at(batch)
         fields = self._batch_fields(batch_id)
@@ -367,13 +375,23 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
             fields["at"] = _timestamp("at", at)
         if valid_until is not None:
             fields["valid_until"] = _timestamp("valid_until", validity_us("valid_until", valid_until))
-        return publication_of(batch, answer_of(answer), ids, fields, size_bytes_max, events_max)
+        return publication_of(batch, answer_of(answer), ids, fields, *self._limits)
 
     def _batch_fields(self, batch_id: str | None) -> dict[str, Any]:
+        self._batch_count += 1
+        client_id = self._session.client_id
         return {
-            "batch_id": batch_id if batch_id is not None else self._catalogue.new_id("b"),
-            "publisher": self.publisher,
+            "batch_id": f"b-{client_id}-{self._batch_count}" if batch_id is None else batch_id,
+            "publisher": client_id if self._publisher is None else self._publisher,
         }
+
+    async def _read_hello(self) -> None:
+        """Take what encoding needs from the cluster's latest ``hello`` reply."""
+        hello = await self._session.hello()
+        self._limits, self._limits_hello = await self._catalogue.batch_limits(), hello
+        if self._units is None:
+            schema = hello.get("schema")
+            self._units = UnitCheck(Schema.from_json(schema) if schema else EMPTY_SCHEMA)
 
 
 async def soon(
@@ -391,7 +409,7 @@ async def soon(
     """Implement `publish_soon` for both clients."""
     publication = await calls._publication(batch, answer, ids, batch_id, at, valid_until)
     await calls._session.wait_for_capacity(PENDING_MAX)
-    request = await calls._session.send(Op.PUBLISH, publication.fields, publication.buffers)
+    request = await calls._session.send(_PUBLISH, publication.fields, publication.buffers)
     pending = kind(calls._session, request, publication)
     request.on_finish = _ignored if on_answer is None else partial(on_answer, pending)
     return pending

@@ -19,8 +19,9 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Any
+
+import msgspec
 
 from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.language.errors import (
@@ -56,9 +57,8 @@ NO_REPLY_REMEDY = (
 )
 
 
-@dataclass(eq=False, slots=True)
-class Request:
-    """A request in flight; finished when `reply` or `error` is set.
+class Request(msgspec.Struct, eq=False):
+    """A request in flight; it is `finished` when `reply` or `error` is set.
 
     Attributes
     ----------
@@ -87,22 +87,17 @@ class Request:
     error: PubSubError | None = None
     finished_at_s: float | None = None
     on_finish: Callable[[], object] | None = None
-
-    @property
-    def finished(self) -> bool:
-        """True once there is an answer of either kind."""
-        return self.reply is not None or self.error is not None
+    finished: bool = False
 
 
-@dataclass(slots=True)
-class Instructions:
+class Instructions(msgspec.Struct):
     """Actions for the session, in order: reconnect, send, start listeners, join groups, deliver."""
 
     reconnect: bool = False
-    send: list[list[Buffer]] = field(default_factory=list)
-    notifications: list[dict[str, Any]] = field(default_factory=list)
-    listening: list[dict[str, Any]] = field(default_factory=list)
-    invitations: list[dict[str, Any]] = field(default_factory=list)
+    send: list[list[Buffer]] = []
+    notifications: list[dict[str, Any]] = []
+    listening: list[dict[str, Any]] = []
+    invitations: list[dict[str, Any]] = []
 
 
 NOTHING = Instructions()
@@ -136,7 +131,7 @@ class Connection:
         self._is_lost = False
         self._reconnect_pause_s = 0.0
         self._greeting_new_socket = False
-        self._due_s = math.inf  # cached, to avoid scanning all requests on each tick
+        self.due_s = math.inf  # `tick` has nothing to do before then
         self.finished: deque[Request] = deque()
         self.hello: dict[str, Any] | None = None
         self.hello_error: PubSubError | None = None
@@ -162,16 +157,10 @@ class Connection:
     ) -> tuple[Request, Instructions]:
         """Register a request and return it with the instruction to send it."""
         request_id = self._next_id()
-        request = Request(
-            request_id,
-            op,
-            request_frames(op, request_id, fields, buffers),
-            deadline_s=now_s + timeout_s,
-            check_at_s=now_s + self._silence_s,
-            silence_s=self._silence_s,
-        )
+        frames = request_frames(op, request_id, fields, buffers)
+        request = Request(request_id, op, frames, now_s + timeout_s, now_s + self._silence_s, self._silence_s)
         self._pending[request_id] = request
-        self._due(min(request.deadline_s, request.check_at_s))
+        self.due_s = min(self.due_s, request.deadline_s, request.check_at_s)
         if self._greeting_new_socket:
             return request, self.probe(now_s)
         request.is_sent = True
@@ -228,26 +217,28 @@ class Connection:
         return _joined([self._receive_one(message, now_s) for message in messages])
 
     def _receive_one(self, message: Message, now_s: float) -> Instructions:
-        if message.op == NOTIFY:
-            return Instructions(notifications=[message.header])
-        if message.op == INVITE:
-            return Instructions(invitations=[message.header])
-        if message.op not in (REPLY, ERROR):
-            raise ProtocolError("the cluster sent an op that only clients send", seen=message.op)
-        if message.request == self._probe_id:
-            return self._on_probe_answer(message, now_s)
+        op = message.op
+        if op != REPLY and op != ERROR:
+            return _pushed(message)
         request = self._pending.get(message.request)
         if request is None:
+            if message.request == self._probe_id:
+                return self._on_probe_answer(message, now_s)
             self.stray_count += 1
             return NOTHING
-        self._on_answer(request, message, now_s)
+        if op == REPLY:
+            self._finish(request, now_s, message)
+        else:
+            self._on_error(request, _error_of(message), now_s)
+        if request.op != "listen":
+            return NOTHING
         if request.finished and request.request_id in self._relistens:
             return _joined([self._on_relisten(request, now_s), _begun(message)])
-        return _begun(message) if request.op is Op.LISTEN else NOTHING
+        return _begun(message)
 
     def tick(self, now_s: float) -> Instructions:
         """Expire, probe, reconnect and resend as due."""
-        if now_s < self._due_s:
+        if now_s < self.due_s:
             return NOTHING
         instructions = Instructions()
         self._expire(now_s)
@@ -267,12 +258,12 @@ class Connection:
                 request.check_at_s = now_s + request.silence_s
         if silent and self._probe_id is None:
             instructions.send.append(self._new_probe(now_s))
-        self._due_s = self._earliest_s()
+        self.due_s = self._earliest_s()
         return instructions
 
     def wake_at_s(self) -> float | None:
         """Return when to call `tick` next, or None while nothing is pending."""
-        return self._due_s if self._pending or self._probe_id is not None else None
+        return self.due_s if self._pending or self._probe_id is not None else None
 
     def close(self, error: PubSubError, now_s: float) -> None:
         """Fail all pending requests."""
@@ -288,7 +279,7 @@ class Connection:
             self.listen_errors.update(dict.fromkeys(self._listening, error))
 
     def _due(self, at_s: float) -> None:
-        self._due_s = min(self._due_s, at_s)
+        self.due_s = min(self.due_s, at_s)
 
     def _earliest_s(self) -> float:
         times = [request.deadline_s for request in self._pending.values()]
@@ -325,11 +316,7 @@ class Connection:
         self._probed_at_s, self._probe_due_s = now_s, now_s + self._silence_s
         instructions.send.append(hello_frames(self._client_id, self._probe_id))
 
-    def _on_answer(self, request: Request, message: Message, now_s: float) -> None:
-        if message.op == REPLY:
-            self._finish(request, now_s, reply=message)
-            return
-        error = _error_of(message)
+    def _on_error(self, request: Request, error: PubSubError, now_s: float) -> None:
         can_wait = self.waits_for_quota and isinstance(error, QuotaError) and "retry_after_s" in error.fields
         if not ((can_wait or isinstance(error, BusyError)) and self._retry_later(request, error, now_s)):
             self._finish(request, now_s, error=error)
@@ -338,6 +325,7 @@ class Connection:
         self, request: Request, now_s: float, reply: Message | None = None, error: PubSubError | None = None
     ) -> None:
         request.reply, request.error, request.finished_at_s = reply, error, now_s
+        request.finished = True
         del self._pending[request.request_id]
         if request.on_finish is not None:
             self.finished.append(request)
@@ -424,6 +412,15 @@ class Connection:
             reconnect_count=self.reconnect_count,
             cluster_answered_before=self.hello is not None,
         )
+
+
+def _pushed(message: Message) -> Instructions:
+    """Return the instructions for a message that answers no request."""
+    if message.op == NOTIFY:
+        return Instructions(notifications=[message.header])
+    if message.op == INVITE:
+        return Instructions(invitations=[message.header])
+    raise ProtocolError("the cluster sent an op that only clients send", seen=message.op)
 
 
 def _begun(message: Message) -> Instructions:

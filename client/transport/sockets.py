@@ -146,17 +146,19 @@ class Transport:
 
     def receive(self) -> list[Buffer] | None:
         """Return the next message, or None when none has arrived."""
-        socket = self._socket
-        self._is_drained = not _has_message(socket)
-        if self._is_drained:
-            return None
+        receive = self._socket.recv
         frames: list[Buffer] = []
-        while True:
-            frame = socket.recv(LAST, False)  # a `Frame` says whether more follow, which saves a call
-            is_small = len(frame) < RECEIVED_COPY_SIZE_BYTES_MAX
-            frames.append(frame.bytes if is_small else frame.buffer.toreadonly())
-            if not frame.more:
-                return frames
+        self._is_drained = False
+        try:
+            while True:
+                frame = receive(LAST, False)  # a `Frame` says whether more follow, which saves a call
+                is_small = len(frame) < RECEIVED_COPY_SIZE_BYTES_MAX
+                frames.append(frame.bytes if is_small else frame.buffer.toreadonly())
+                if not frame.more:
+                    return frames
+        except zmq.Again:  # only before a first frame: messages arrive whole
+            self._is_drained = True
+            return None
 
     def close(self) -> None:
         """Close the sockets at once."""
@@ -166,9 +168,9 @@ class Transport:
 
     @property
     def readable(self) -> bool:
-        """True when a message or a record has arrived that `descriptor` may not announce."""
+        """True when a message, a record or a loss has arrived that `descriptor` may not announce."""
         if not self._is_drained:
-            if _has_message(self._socket):
+            if self._events_seen or _has_message(self._socket):
                 return True
             self._is_drained = True
         return self.records is not None and self.records.readable
@@ -194,6 +196,7 @@ class Transport:
         self._loss_checked_s = time.monotonic()
         while _has_message(self._monitor):
             self._events_seen |= int(recv_monitor_message(self._monitor)["event"])
+            self._is_drained = False
         return self._events_seen
 
     def _watch(self, socket: zmq.Socket[bytes]) -> None:
