@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster import Attribute, Cluster, Engine, Finding, Preview, Schema, client
+from pubsub_cluster import Attribute, Cluster, Engine, Finding, Preview, Schema, SharedIndex, client
 from pubsub_cluster.cli.reference import write_or_check
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.user_warnings import (
@@ -25,6 +25,7 @@ from pubsub_cluster.language.user_warnings import (
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "python.md"
 CLASSES: dict[type, tuple[str, ...] | None] = {
     Engine: None,
+    SharedIndex: None,
     Cluster: None,
     client.Client: None,
     client.Matches: None,
@@ -84,7 +85,14 @@ def _markdown(documented: Any) -> Iterator[str]:
 
 def _section(kind: type, members: tuple[str, ...] | None) -> Iterator[str]:
     yield f"## {kind.__name__}"
-    if kind in (Engine, Cluster, client.Client, Schema, Attribute):  # the others are only returned
+    if kind in (
+        Engine,
+        SharedIndex,
+        Cluster,
+        client.Client,
+        Schema,
+        Attribute,
+    ):  # the others are only returned
         yield f"`{kind.__name__}{_signature(kind)}`"
     yield from _markdown(kind)
     for name in vars(kind) if members is None else members:

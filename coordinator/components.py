@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.handlers.status import matching_status
 from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
 from pubsub_cluster.coordinator.handlers.tune import TuneHandler
 from pubsub_cluster.coordinator.incidents import Incidents
+from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
@@ -47,6 +48,7 @@ from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import ReplyCache
 from pubsub_cluster.coordinator.tuning.layout_builds import LayoutBuildService
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
+from pubsub_cluster.coordinator.tuning.reader_reports import ReaderReports
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
@@ -106,6 +108,8 @@ class Components:
         clock = Clock(config.injected_clock, self.store.marks)
         self.matched = MatchCounters(lambda: self.registry.next_handle)
         self.batches = BatchService(config, resources.slab, self.delivery, self.groups, self.matched, clock)
+        self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
+        self.reader_reports = ReaderReports(resources, self.backend, self.tuner)
         self.retained = RetainedService(config, self.backend, self.batches.now_us)
         self._open_background_work(given_schema)
         self._open_handlers()

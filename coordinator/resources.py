@@ -13,6 +13,7 @@ import itertools
 import logging
 import os
 import resource
+import socket
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -29,6 +30,7 @@ from pubsub_cluster.protocol.paths import FACTS_FILE as FACTS_FILE
 from pubsub_cluster.protocol.paths import (
     LOCK_FILE,
     RECORDS_SOCKET_NAME,
+    REPORT_SOCKET_NAME,
     client_endpoint,
     ensure_private_dir,
     records_endpoint,
@@ -40,6 +42,7 @@ from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueStore, rows_for
+from pubsub_cluster.shm.index.state import IndexStateWriter
 from pubsub_cluster.shm.segments.lease import hold_lease, sweep_dead
 from pubsub_cluster.shm.segments.owner import (
     current_owner,
@@ -146,7 +149,8 @@ class Resources:
         self.client_endpoints = [self.client_endpoint, *([config.listen] if config.listen else [])]
         self.worker_endpoint = f"ipc://{socket_path(self.data_dir, WORKER_SOCKET_NAME)}"
         self._records_endpoint = f"ipc://{socket_path(self.data_dir, RECORDS_SOCKET_NAME)}"
-        for endpoint in (self.client_endpoint, self.worker_endpoint, self._records_endpoint):
+        report_path = str(socket_path(self.data_dir, REPORT_SOCKET_NAME))
+        for endpoint in (self.client_endpoint, self.worker_endpoint, self._records_endpoint, report_path):
             path = Path(endpoint.removeprefix("ipc://"))
             path.unlink(missing_ok=True)  # we hold the lock, so this socket is stale
             self._undo.callback(_remove_socket, path, self.data_dir)
@@ -160,6 +164,10 @@ class Resources:
         names = COORDINATOR_COUNTERS + WORKER_COUNTERS
         self.counters = CounterSegment.create(self.owner, names, WORKERS_MAX + 1)
         self.count = self.counters.writer(0)
+        self.index_state = self._undo.enter_context(contextlib.closing(IndexStateWriter(self.owner)))
+        self.report_socket = self._undo.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        self.report_socket.setblocking(False)
+        self.report_socket.bind(report_path)
         self._write_facts()
 
     @fault_point("seat.take")

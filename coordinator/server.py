@@ -101,6 +101,7 @@ class Coordinator:
             if (built := prebuilt_layout(parts.resources, parts.store, parts.registry)) is not None:
                 parts.building.adopt(built, time.monotonic())
             parts.building.catalogue_changed()
+            parts.announcer.start()
             self._serving = True
             self._report_ready()
             while not self._stopping and self._parent_pid in (None, os.getppid()):
@@ -200,6 +201,8 @@ class Coordinator:
         parts.watchdog.tick(now_s)
         parts.incidents.tick(now_s)
         parts.retained.tick(now_s)
+        parts.announcer.tick(now_s)
+        parts.reader_reports.tick(now_s)
         self._spawn_due(now_s)
         parts.building.fold(parts.batches.clock_us, now_s)
         parts.building.form_groups(now_s)
@@ -333,6 +336,7 @@ class Coordinator:
                 case todo.BatchDivided(batch_no):
                     parts.publishing.divided(batch_no)
                 case todo.GenerationPublished(generation):
+                    parts.announcer.announce()
                     parts.building.published(generation)
                     parts.activity.mark("swap", generation=generation)
                 case todo.UnlinkSegment(segment):

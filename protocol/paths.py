@@ -18,6 +18,7 @@ from pubsub_cluster.language.errors import CallerError, StartError
 DATA_DIR_VARIABLE = "PUBSUB_CLUSTER_DATA"
 CLIENT_SOCKET_NAME = "client.sock"
 RECORDS_SOCKET_NAME = "records.sock"
+REPORT_SOCKET_NAME = "reports.sock"
 LOCK_FILE = "owner.lock"
 FACTS_FILE = "cluster.json"
 PORT_MAX = 65_535

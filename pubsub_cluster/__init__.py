@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import AsyncClient, Client, Matches, Notification, Pending, Subscription
     from pubsub_cluster.cluster import Cluster
     from pubsub_cluster.embedded import Engine
+    from pubsub_cluster.embedded.shared.index import SharedIndex
     from pubsub_cluster.language.dialects.sns_messages import sns_event
     from pubsub_cluster.language.errors import (
         AuthenticationError,
@@ -83,6 +84,7 @@ __all__ = [
     "Schema",
     "SchemaConflictError",
     "SegmentError",
+    "SharedIndex",
     "StartError",
     "StoreError",
     "Subscription",
@@ -132,6 +134,7 @@ _HOMES = {
     "Schema": "language.schema",
     "SchemaConflictError": "language.errors",
     "SegmentError": "language.errors",
+    "SharedIndex": "embedded.shared.index",
     "StartError": "language.errors",
     "StoreError": "language.errors",
     "Subscription": "client",

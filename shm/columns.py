@@ -22,6 +22,23 @@ int64, and determine all offsets (`shm/segments/column_plan.py`). Values are in 
 
 *Ordered by* names the message after which a column may be read; see the
 [memory contract](architecture.md#memory-contract). Words that change in place are 8 aligned bytes.
+
+## Readers outside the cluster
+
+A `SharedIndex` (`pubsub_cluster/embedded/shared/`) runs the workers' engine but gets no messages. It follows
+the [`index_state`](#index_state) record, which `coordinator/index_announcer.py` rewrites before a change is
+acknowledged and before a segment that the record names is unlinked. The cluster keeps no list of readers: a
+map outlives its name, and a reader that finds a name gone reads the record again.
+
+The record has two checksummed copies, written in turn. Both sides probe the coordinator's lease
+(`shm/segments/lease.py`) between the record and the data that it names. The probes take the same kernel lock,
+which orders the processes as a message would, and they tell a reader that the coordinator has died. While
+the record is unchanged, a reader probes at most once a millisecond; a new coordinator waits that long before
+it serves, so no answer misses a change.
+
+Readers send sampled events and their matching times as datagrams to `reports.sock`, and drop them when it is
+full. The coordinator reads it on a timer (`coordinator/tuning/reader_reports.py`). Readers do not count the
+layout's work as workers do, so a drift in their events waits for the next build for new statistics.
 """
 
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import msgspec
 
 from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import INT64_MIN
+from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 
 Counts: TypeAlias = tuple[int, ...]
+SampledEvents: TypeAlias = tuple[dict[str, Any], list[bytes]]  # a payload's header and buffers
+
+REPORT_BYTES_MAX = 1 << 16  # fits a datagram
 
 STATISTICS_KIND, STATISTICS_FORMAT = "statistics", 1
 """Kind and format version of a statistics file (`tuner.statistics.frequencies_file`)."""
@@ -102,6 +105,28 @@ class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
     held_count: int
     checked_rows: int = 0
     differences: list[Difference] = []
+
+
+class ReaderReport(msgspec.Struct, frozen=True):
+    """A `SharedIndex`, to the coordinator: its matching times since its last report, and a few events."""
+
+    base_us: Annotated[int, msgspec.Meta(ge=0)]
+    delta_us: Annotated[int, msgspec.Meta(ge=0)]
+    tenant_key: Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
+    events: SampledEvents | None
+
+
+class SampleReports(msgspec.Struct, tag="sample_reports", frozen=True):
+    """Coordinator: sample the events of these reports, which nobody has checked."""
+
+    reports: list[ReaderReport]
+
+
+class ReportsTaken(msgspec.Struct, tag="reports_taken", frozen=True):
+    """Tuner: `event_count` events of the reports were added, and the sample holds `held_count`."""
+
+    event_count: int
+    held_count: int
 
 
 class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
@@ -261,7 +286,15 @@ class TunerShutdown(msgspec.Struct, tag="tuner_shutdown", frozen=True):
 
 
 ToTuner: TypeAlias = (
-    TunerSetup | SchemaExtended | Sample | Tune | BuildLayout | FormGroups | DropSegment | TunerShutdown
+    TunerSetup
+    | SchemaExtended
+    | Sample
+    | SampleReports
+    | Tune
+    | BuildLayout
+    | FormGroups
+    | DropSegment
+    | TunerShutdown
 )
 FromTuner: TypeAlias = (
     TunerHello
@@ -269,6 +302,7 @@ FromTuner: TypeAlias = (
     | Measured
     | DeliveryMeasured
     | SampleTaken
+    | ReportsTaken
     | Built
     | BuildFailed
     | GroupsFormed
@@ -277,5 +311,6 @@ FromTuner: TypeAlias = (
 )
 
 encode = msgspec.msgpack.encode
+decode_report = msgspec.msgpack.Decoder(ReaderReport).decode
 decode_to_tuner = msgspec.msgpack.Decoder(ToTuner).decode
 decode_from_tuner = msgspec.msgpack.Decoder(FromTuner).decode

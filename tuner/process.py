@@ -24,10 +24,10 @@ from pubsub_cluster.language.errors import ClusterError, PubSubError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
-from pubsub_cluster.protocol.batch import Payload, decode_payload
+from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.slicing import slice_payload
-from pubsub_cluster.protocol.batch.tenants import event_tenants
+from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.store import rows_for
@@ -122,6 +122,8 @@ class TunerLoop:
                 self._schema = self._events.schema = Schema.from_json(schema)
             case wire.Sample():
                 run_at_low_priority(functools.partial(self._sample, message))
+            case wire.SampleReports(reports):
+                run_at_low_priority(functools.partial(self._sample_reports, reports))
             case wire.Tune():
                 self._apply_settings(message)
             case wire.BuildLayout():
@@ -192,6 +194,20 @@ class TunerLoop:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
         self._send(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences))
+
+    def _sample_reports(self, reports: list[wire.ReaderReport]) -> None:
+        event_count = 0
+        for report in reports:
+            if report.events is None:
+                continue
+            header, buffers = report.events
+            try:
+                check_payload(header, buffers, self._limits)
+                tenants = [report.tenant_key], [header["event_count"]]
+                event_count += self._events.add({**header, TENANTS_FIELD: tenants}, buffers)
+            except PubSubError as error:
+                log.warning("a reader's events were not sampled: %s", error)
+        self._send(wire.ReportsTaken(event_count, self._events.event_count))
 
     def _check(self, payload: Payload, check: wire.Check) -> tuple[int, list[wire.Difference]]:
         header, buffers, _ = slice_payload(payload, check.event_idx, check.event_idx + 1)

@@ -35,7 +35,7 @@ from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
-from pubsub_cluster.workers.matching.pieces import match_in_pieces
+from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
 from pubsub_cluster.workers.pages import PageSpan, cut_pages
 from pubsub_cluster.workers.slow_task import SlowTask
 from pubsub_cluster.workers.state import (
@@ -61,7 +61,6 @@ OBSERVED_EVENTS = 16
 HEARTBEAT_S = 1.0
 SLICE_S, SHARED_SLICE_S = 0.5, 0.02
 """Time in pattern tests after which a task is parked: with one publisher, and with several."""
-CANDIDATES_MIN = 1 << 20  # room for one event's invisible matches, however low the match limit is
 log = logging.getLogger("pubsub_cluster.worker")
 
 Matched: TypeAlias = tuple[MatchResult, dict[str, Any]]  # with the fields of the first page

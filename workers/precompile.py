@@ -17,6 +17,7 @@ from pubsub_cluster.workers.events.line_prefilter import LinePrefilter
 from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
+from pubsub_cluster.workers.matching.ids import RowIds
 from pubsub_cluster.workers.matching.visibility import Visibility
 from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 
@@ -60,14 +61,14 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
 
 
 def run_matching_kernels() -> None:
-    """Compile or load the kernels that `Engine` calls."""
+    """Compile or load the kernels that `Engine` and `SharedIndex` call."""
     writer = CatalogueWriter.in_memory(1)
     catalogue = CatalogueReader.of(writer)
     engine = MatchEngine(catalogue)
     engine.warm_up()
     payload = one_event_payloads()[0]
     event = engine.read(payload.header, payload.buffers)
-    engine.single_event_matcher(EMPTY_GENERATION).match(event, writer.counts(), 0, 0)
+    RowIds(catalogue).of(engine.single_event_matcher(EMPTY_GENERATION).match(event, writer.counts(), 0, 0))
     Visibility(catalogue).warm_up()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from typing import Any
 
 from pubsub_cluster.coordinator.storage.watermarks import Watermarks
@@ -30,11 +31,14 @@ class Clock:
     ----------
     last_us : int
         The latest reading.
+    on_injected : callable or None
+        Called when a batch has advanced an injected clock.
     """
 
     def __init__(self, injected: bool, marks: Watermarks | None = None) -> None:
         self._injected = injected
         self._marks = marks
+        self.on_injected: Callable[[], None] | None = None
         self.last_us = INT64_MIN if injected else 0 if marks is None else marks.clock_us
         ahead_us = self.last_us - _now_us()
         if marks is not None and ahead_us > AHEAD_US_MAX:
@@ -51,6 +55,8 @@ class Clock:
             given = self.last_us if self._injected else time.time_ns() // 1_000
         if given > self.last_us:
             self.last_us = given
+            if self._injected and self.on_injected is not None:
+                self.on_injected()
         if self._marks is not None and not self._injected:
             self._marks.clock_us = self.last_us
         return self.last_us

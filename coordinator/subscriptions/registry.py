@@ -78,6 +78,7 @@ class Registry:
         self._reader = CatalogueReader.of(catalogue)
         self._tenants = RowTenants(self._reader)
         self.rollbacks = 0
+        self.on_change: Callable[[], None] | None = None  # after `apply` and `take_schema`
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
         self._metadata = MetadataTable()
         self.row_versions = RowVersions()
@@ -167,6 +168,8 @@ class Registry:
         """Switch to an extended schema."""
         self.schema = schema
         self._staging.take_schema(schema)
+        if self.on_change is not None:
+            self.on_change()
 
     def answer_of(self, change: Change) -> Answer:
         """Reconstruct the result of a committed change."""
@@ -243,10 +246,15 @@ class Registry:
     def apply(self, change_count: int) -> None:
         """Make the next `change_count` staged changes visible: they are durable."""
         staged = self._staging.take(change_count)
-        if change_count != 1:
+        if change_count == 1:
+            self._apply_single(staged)
+        else:
             self._apply(staged)
-            return
-        # Array operations cost several times as much for a single change.
+        if self.on_change is not None:
+            self.on_change()
+
+    def _apply_single(self, staged: list[Staged]) -> None:
+        """Array operations cost several times as much for a single change."""
         change, form = staged[0].change, staged[0].form
         if form is None:
             self._forget(change)

@@ -79,6 +79,8 @@ class LayoutBuildService:
                 chunk_idx = tuner.taken_back(message)
                 if chunk_idx is not None:
                     self.resources.slab.release(chunk_idx)
+            case wire.ReportsTaken():
+                tuner.reports_taken(message)
             case wire.Built():
                 tuner.built(message, now_s)
                 self.runtime_settings.layout_built()

@@ -61,6 +61,7 @@ class TunerState:
     policy: RebuildPolicy
     ready: bool = False
     lent_chunk: int | None = None
+    has_reports: bool = False  # of readers, not yet taken
     sampled_at_s: float = 0.0
     building: Build | None = None
     next_generation: int = 1
@@ -78,11 +79,13 @@ class TunerState:
 
     def wants_sample(self, event_count: int, now_s: float) -> bool:
         """Return whether to lend the tuner the batch just matched."""
-        hurries = event_count >= HURRIED_EVENTS_MIN and self.policy.sample_count < FIRST_SAMPLES
-        interval_s = (
-            FIRST_SAMPLES_INTERVAL_S if hurries or self.policy.drift.needs_samples else SAMPLE_INTERVAL_S
-        )
+        interval_s = self.sample_interval_s(event_count >= HURRIED_EVENTS_MIN)
         return self.ready and self.lent_chunk is None and now_s - self.sampled_at_s >= interval_s
+
+    def sample_interval_s(self, may_hurry: bool) -> float:
+        """Return the least time between two samples of one source."""
+        hurries = may_hurry and self.policy.sample_count < FIRST_SAMPLES
+        return FIRST_SAMPLES_INTERVAL_S if hurries or self.policy.drift.needs_samples else SAMPLE_INTERVAL_S
 
     def observed(self, cost_ratio: float | None, now_s: float) -> None:
         """Record the newest layout's `LayoutReports.cost_ratio`."""
@@ -96,11 +99,19 @@ class TunerState:
 
     def taken_back(self, message: wire.SampleTaken) -> int | None:
         """The tuner is done with the chunk; return it for release."""
+        self._sampled(message)
+        chunk_idx, self.lent_chunk = self.lent_chunk, None
+        return chunk_idx
+
+    def reports_taken(self, message: wire.ReportsTaken) -> None:
+        """The tuner is done with the readers' reports."""
+        self._sampled(message)
+        self.has_reports = False
+
+    def _sampled(self, message: wire.SampleTaken | wire.ReportsTaken) -> None:
         self.policy.sample_count = message.held_count
         self.policy.sampled_since_build += message.event_count
         self.policy.drift.sampled(message.event_count)
-        chunk_idx, self.lent_chunk = self.lent_chunk, None
-        return chunk_idx
 
     def fold(
         self, catalogue: CatalogueWriter, version: int, now_us: int, pending: bool, now_s: float
@@ -207,7 +218,7 @@ class TunerState:
                     unlink_segment(str(SegmentName(self.owner, kind, self.building.epoch)))
             self.policy.asked = True
         self.building = self.grouping_since_s = None
-        self.ready = False
+        self.ready = self.has_reports = False
         self.restarts += 1
         self.policy.sample_count = self.policy.built_sample_count = 0
         chunk_idx, self.lent_chunk = self.lent_chunk, None

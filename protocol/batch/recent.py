@@ -54,7 +54,7 @@ class RecentEvents:
         count = min(total, fitting, max(EVENTS_PER_BATCH, SAMPLE_EVENTS - self._event_count))
         if not count:
             return
-        piece = msgspec.msgpack.encode((payload if count == total else _subset(payload, count))[:2])
+        piece = msgspec.msgpack.encode((payload if count == total else subset(payload, count))[:2])
         if len(piece) <= bytes_max:
             self._keep(count, piece, bytes_max)
         if self._is_full or len(piece) > bytes_max:
@@ -87,7 +87,8 @@ def _picked(total: int, count: int) -> I8:
     return np.sort(default_rng(0).choice(total, count, replace=False))
 
 
-def _subset(payload: Payload, count: int) -> Payload:
+def subset(payload: Payload, count: int) -> Payload:
+    """Return a copy of `count` events of a checked payload."""
     header, buffers, _ = payload
     picked = _picked(header["event_count"], count)
     if header["format"] != "columns":

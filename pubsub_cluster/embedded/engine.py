@@ -10,7 +10,7 @@ from typing import Any, Self
 
 import orjson
 
-from pubsub_cluster.client.batches.splitting import is_splittable, joined_matches, split_batch
+from pubsub_cluster.client.batches.splitting import split_batch
 from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.client.changes import (
     KEEP,
@@ -21,17 +21,17 @@ from pubsub_cluster.client.changes import (
     subscription_from,
 )
 from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.client.reporting import report_findings, report_refused
+from pubsub_cluster.client.reporting import report_findings
 from pubsub_cluster.client.timestamp_units import UnitCheck
 from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import (
     Event,
-    batch_payload,
     change_items,
     chunks_of,
     document_of,
+    match_in_batches,
     plain_name,
     timestamp_of,
     written_form,
@@ -41,7 +41,7 @@ from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Explanation, Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -255,14 +255,7 @@ class Engine:
         strict : bool
             Raise the first refused event's error instead of a `RefusedEventWarning`.
         """
-        limits = self._table.limits
-        try:
-            if not is_splittable(batch):
-                return report_refused(self._publish(batch_payload(batch, limits), at, ids), strict)
-            payloads = split_batch(batch, limits.batch_size_bytes_max, limits.events_per_batch_max)
-            return report_refused(joined_matches([self._publish(one, at, ids) for one in payloads]), strict)
-        except EventError as error:
-            raise error.detached() from None  # its frames refer to it, and that cycle would keep the engine
+        return match_in_batches(batch, self._table.limits, lambda one: self._publish(one, at, ids), strict)
 
     def _publish(self, payload: Payload, at: int | None, ids: bool) -> Matches:
         table = self._table

@@ -1,8 +1,8 @@
-"""Converts the arguments of `Engine` to what the registry and the matchers read."""
+"""Converts the arguments of `Engine` and `SharedIndex` to what the registry and the matchers read."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, TypeAlias, TypeVar
 
@@ -10,7 +10,10 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.client.batches.encoding import payload_of
+from pubsub_cluster.client.batches.splitting import is_splittable, joined_matches, split_batch
 from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
+from pubsub_cluster.client.matches import Matches
+from pubsub_cluster.client.reporting import report_refused
 from pubsub_cluster.coordinator.storage.clock import check_timestamp
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
@@ -50,8 +53,21 @@ def document_of(event: Event) -> tuple[str, bytes]:
         "this is not one event",
         seen=type(event).__name__,
         limit="a dict, or one JSON object as bytes or text",
-        remedy="Use publish for a batch.",
+        remedy="For a batch, use Engine.publish or SharedIndex.match_many.",
     )
+
+
+def match_in_batches(
+    batch: Any, limits: Limits, match: Callable[[Payload], Matches], strict: bool
+) -> Matches:
+    """Match a batch, or a frame or iterator piece by piece, and report the refused events."""
+    try:
+        if not is_splittable(batch):
+            return report_refused(match(batch_payload(batch, limits)), strict)
+        payloads = split_batch(batch, limits.batch_size_bytes_max, limits.events_per_batch_max)
+        return report_refused(joined_matches([match(one) for one in payloads]), strict)
+    except EventError as error:
+        raise error.detached() from None  # its frames refer to it, and that cycle would keep the engine
 
 
 def batch_payload(batch: Any, limits: Limits) -> Payload:

@@ -304,6 +304,20 @@ _GROUP_MAP = _columns(
     ("member", "i4", "members", "owner", "index into the requested owners, ascending within a group"),
 )
 
+_INDEX_STATE = _columns(
+    "coordinator",
+    "SharedIndex",
+    "the checksum of each copy",
+    ("record", "u1", "record_bytes", "byte", "two copies of shm.index.state.IndexState; zeros: not serving"),
+)
+
+_INDEX_SETTINGS = _columns(
+    "coordinator",
+    "SharedIndex",
+    "the record that names it",
+    ("settings_json", "u1", "settings_bytes", "byte", "schema, limits and kind of clock, as JSON"),
+)
+
 FAMILIES: dict[str, tuple[Column, ...]] = {
     "catalogue": _CATALOGUE,
     "layout": _LAYOUT,
@@ -313,6 +327,8 @@ FAMILIES: dict[str, tuple[Column, ...]] = {
     "moved": _MOVED,
     "broadcast_ring": _BROADCAST_RING,
     "group_map": _GROUP_MAP,
+    "index_state": _INDEX_STATE,
+    "index_settings": _INDEX_SETTINGS,
 }
 
 FRAMES: dict[str, Frame] = {
@@ -324,4 +340,6 @@ FRAMES: dict[str, Frame] = {
     "moved": Frame(CACHE_LINE_BYTES, "", 0, "Old-to-new number maps from a catalogue compaction."),
     "broadcast_ring": Frame(CACHE_LINE_BYTES, "", 0, "Ring buffer of multicast messages."),
     "group_map": Frame(CACHE_LINE_BYTES, "", 0, "Multicast groups: their members and grid cells."),
+    "index_state": Frame(CACHE_LINE_BYTES, "", 0, "The current version, counts, clock and segments."),
+    "index_settings": Frame(CACHE_LINE_BYTES, "", 0, "Immutable; a schema extension makes a new one."),
 }

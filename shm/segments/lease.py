@@ -7,6 +7,9 @@ the lock when the process ends. Owners without a lease, such as older versions, 
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import os
+import weakref
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -39,6 +42,24 @@ def hold_lease(owner: Owner) -> Iterator[None]:
             raise SegmentError(f"cannot lock {path}", seen=error.strerror, remedy=remedy) from error
         stack.callback(path.unlink, missing_ok=True)
         yield
+
+
+class LeaseProbe:
+    """Tells whether the lease that an owner has now is still held; raises `OSError` if it has none."""
+
+    def __init__(self, owner: Owner) -> None:
+        self._descriptor = os.open(_lease_path(owner), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        self.close = weakref.finalize(self, os.close, self._descriptor)
+        self.close.atexit = False  # exit handlers and daemon threads may still probe
+
+    def is_held(self) -> bool:
+        """Ask the kernel, without waiting."""
+        try:
+            fcntl.flock(self._descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        fcntl.flock(self._descriptor, fcntl.LOCK_UN)
+        return False
 
 
 @fault_point("segment.sweep")

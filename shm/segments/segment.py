@@ -107,6 +107,11 @@ class _Memory(shared_memory.SharedMemory):
         assert self.buf is not None, "used after close"
         return self.buf
 
+    def protect(self) -> None:
+        """Map it again without write access; call this before making views."""
+        self._mmap = mmap.mmap(self._fd, self.size, prot=mmap.PROT_READ)
+        self._buf = memoryview(self._mmap)
+
     def close(self) -> None:
         # Dropped, not closed: the map is unmapped by the last view that refers to it.
         self._buf = None
@@ -292,7 +297,7 @@ class Segment(_Views):
         Parameters
         ----------
         writable : bool
-            False gives read-only views that cannot be made writable.
+            False maps it read-only.
         layout_version : int or None
             Version that the stamp must have; None takes any.
 
@@ -306,6 +311,8 @@ class Segment(_Views):
             raise SegmentError("not the name of a segment", seen=name)
         try:
             memory = _Memory(name)
+            if not writable:
+                memory.protect()
         except FileNotFoundError as error:
             raise SegmentError(
                 f"segment {name} is missing", remedy="Its owner has unlinked it or is gone"

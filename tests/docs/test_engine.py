@@ -1,4 +1,4 @@
-"""The examples of `docs/guides/embedding.md` print what their comments say."""
+"""The examples of the guides to `Engine` and `SharedIndex` print what their comments say."""
 
 from __future__ import annotations
 
@@ -12,12 +12,17 @@ from pubsub_cluster import Engine
 PAGE = Path(__file__).parents[2] / "docs" / "guides" / "embedding.md"
 
 
+@pytest.mark.parametrize(
+    "page",
+    [PAGE, pytest.param(PAGE.with_name("shared-index.md"), marks=pytest.mark.cluster)],
+    ids=lambda page: page.stem,
+)
 def test_the_examples(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    code = "".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL))
+    code = "".join(re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL))
     monkeypatch.chdir(tmp_path)
-    exec(compile(code, str(PAGE), "exec"), {})
+    exec(compile(code, str(page), "exec"), {})
     assert capsys.readouterr().out.splitlines() == re.findall(r"# (.*)", code) != []
 
 

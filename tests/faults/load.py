@@ -1,4 +1,4 @@
-"""Load on a cluster that is being killed: threads that publish, change subscriptions and listen.
+"""Load on a cluster that is being killed: threads that publish, match, change subscriptions and listen.
 
 None of them knows of the kills. What a thread cannot explain by the promises of `docs/reference/protocol.md`
 (Retries) is a breach; what it is told goes to the model, whose `judge` compares it with the naive
@@ -25,6 +25,7 @@ from killer import COMPILER, COORDINATOR, KEEPER, RETAINER, SHAPES, WORKER
 from listener_model import ListenerModel
 from retained_model import RetainedModel
 
+from pubsub_cluster import SharedIndex
 from pubsub_cluster.client import Client
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.changes import results_of
@@ -147,6 +148,8 @@ class Load:
             (self._publish, (idx, random.Random(f"p{idx}-{seed}"))) for idx in range(publishers)
         ]
         jobs += [(self._churn, (idx, random.Random(f"c{idx}-{seed}"))) for idx in range(churners)]
+        index = SharedIndex(self.data_dir, tenant=self.events[0]["of"])
+        jobs.append((self._read, (index, random.Random(f"s-{seed}"))))
         if with_resizes and not self.login:
             jobs.append((self._resize, (random.Random(f"r-{seed}"),)))
         if not self.login:
@@ -316,6 +319,49 @@ class Load:
             _wait_for_cluster(fresh)
             if fresh.hello()["life"] == sent.life:
                 self.model.breach(f"batch {sent.batch_id} was published again and answered differently")
+
+    # ---- the reader ----------------------------------------------------------------------------
+
+    def _read(self, index: SharedIndex, draw: random.Random) -> None:
+        """Match with one `SharedIndex` for the whole run; it may refuse only while a coordinator is down."""
+        kills = self.kills[COORDINATOR]
+        refused_since_s: float | None = None
+        with index:
+            while not self.stopping.wait(self.pause_s * draw.random() * 4):
+                if len(self._answers) > ANSWERS_WAITING_MAX:
+                    continue
+                try:
+                    self._read_once(index, draw)
+                except ClusterError:
+                    self.count("shared reads refused")
+                    refused_since_s = refused_since_s or time.monotonic()
+                    if time.monotonic() - refused_since_s > PATIENCE_S:
+                        raise
+                    continue
+                if refused_since_s is None:
+                    continue
+                deadline_s = time.monotonic() + KILL_SEEN_S
+                while self.kills[COORDINATOR] == kills and time.monotonic() < deadline_s:
+                    time.sleep(0.01)  # until the killer has counted
+                if self.kills[COORDINATOR] == kills:
+                    self.model.breach("a SharedIndex refused a call although no coordinator died")
+                kills, refused_since_s = self.kills[COORDINATOR], None
+
+    def _read_once(self, index: SharedIndex, draw: random.Random) -> None:
+        picked = [draw.randrange(len(self.events)) for _ in range(draw.choice((1, 10, 40)))]
+        events = [self.events[idx] for idx in picked]
+        known = self.model.seen_version
+        found = index.match_many(events, ids=True)
+        if found.version < known:
+            self.model.breach(f"a SharedIndex answered at version {found.version}, after {known} was told")
+        assert found.offsets is not None and found.handles is not None and found.ids is not None
+        matches = found.offsets, found.handles, found.ids
+        self._answers.append(Answer("a SharedIndex", "-", np.array(picked), found.version, *matches, False))
+        self.count("shared reads")
+        # `match` tells no version, so it is judged between two batches of the same one.
+        alone = index.match(events[0])
+        if index.match_many([]).version == found.version and alone != found.ids_of(0):
+            self.model.breach(f"SharedIndex.match and match_many differ at version {found.version}")
 
     # ---- churners ------------------------------------------------------------------------------
 

@@ -68,6 +68,8 @@ COUNTS_SHOWN = (
     "durable notifications",
     "live notifications lost and reported",
     "batches answered",
+    "shared reads",
+    "shared reads refused",
     "events judged",
     "changes acknowledged",
     "changes sent to two lives",

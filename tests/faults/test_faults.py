@@ -26,6 +26,7 @@ def test_a_few_kills_break_no_promise() -> None:
     assert not outcome.breaches, outcome.line()
     assert outcome.kills.total() >= 4
     assert outcome.counts["batches answered"] > 10
+    assert outcome.counts["shared reads"] > 0
     assert outcome.counts["changes acknowledged"] > 100
     assert outcome.counts["notifications judged"] > 0
 

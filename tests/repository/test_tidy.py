@@ -196,7 +196,7 @@ def test_no_kernel_uses_fastmath() -> None:
 def test_the_package_list_is_complete() -> None:
     """A package that is missing from pyproject.toml works here and is silently absent from the wheel."""
     setuptools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    on_disk = {"pubsub_cluster", "pubsub_cluster.embedded", "pubsub_cluster.preview"}
+    on_disk = {f"pubsub_cluster{name}" for name in ("", ".embedded", ".embedded.shared", ".preview")}
     for folder in FOLDERS:
         for init in (ROOT / folder).rglob("__init__.py"):
             on_disk.add("pubsub_cluster." + ".".join(init.parent.relative_to(ROOT).parts))

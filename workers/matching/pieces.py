@@ -17,6 +17,7 @@ from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.matching.engine import MatchResult
 
 SHRINK_FACTOR = 8
+CANDIDATES_MIN = 1 << 20  # room for one event's invisible matches, however low the match limit is
 
 
 def match_in_pieces(

@@ -1,0 +1,52 @@
+"""Collects the sampled events and matching times that `SharedIndex` readers send as datagrams.
+
+The socket is read only when the tuner wants a sample. Meanwhile it fills up, and readers drop their reports.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+
+import msgspec
+
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.transport.backend import Backend
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
+from pubsub_cluster.tuner import messages as wire
+
+REPORTS_MAX = 32  # read at one time
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class ReaderReports:
+    """Passes readers' times to the rebuild policy, and their events to the tuner."""
+
+    def __init__(self, resources: Resources, backend: Backend, tuner: TunerState) -> None:
+        self._socket = resources.report_socket
+        self._backend = backend
+        self._tuner = tuner
+        self._read_at_s = 0.0
+
+    def tick(self, now_s: float) -> None:
+        """Read the waiting reports, if the tuner is ready for more."""
+        tuner = self._tuner
+        if not tuner.ready or tuner.has_reports or now_s - self._read_at_s < tuner.sample_interval_s(True):
+            return
+        self._read_at_s = now_s
+        reports = self._receive()
+        for report in reports:
+            tuner.policy.measured(report.base_us, report.delta_us)
+        if reports:
+            tuner.has_reports = True
+            self._backend.send_tuner(wire.SampleReports(reports))
+
+    def _receive(self) -> list[wire.ReaderReport]:
+        reports = []
+        with contextlib.suppress(BlockingIOError):
+            for _ in range(REPORTS_MAX):
+                try:
+                    reports.append(wire.decode_report(self._socket.recv(wire.REPORT_BYTES_MAX)))
+                except msgspec.DecodeError as error:
+                    log.debug("ignored a reader's report: %s", error)
+        return reports

@@ -1,0 +1,167 @@
+"""Follows the coordinator of a data directory through changes, swaps and restarts."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from pubsub_cluster.coordinator.storage.checked_json import decode_checked
+from pubsub_cluster.embedded.inputs import timestamp_of
+from pubsub_cluster.embedded.shared.view import View
+from pubsub_cluster.language.errors import CallerError, ClusterError, SegmentError
+from pubsub_cluster.language.limits import INT64_MIN
+from pubsub_cluster.protocol.paths import FACTS_FILE
+from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS, IndexState, attach_record, decode_state
+from pubsub_cluster.shm.segments.lease import LeaseProbe
+from pubsub_cluster.shm.segments.owner import Owner, parse_name
+
+READS_MAX = 8  # of a record whose copies were both being written
+ATTEMPTS_MAX = 8  # each failure means that the cluster has replaced a segment in the meantime
+
+
+class _Life:
+    """One run of a coordinator, from its start or restore to its end; raises `ClusterError`."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self.name, self.owner = _identify(data_dir)
+        try:
+            # The lease comes first: while it is held, a name cannot belong to a later life's segment.
+            self.lease = LeaseProbe(self.owner)
+            if not self.lease.is_held():
+                raise _unavailable(data_dir, "the coordinator has ended")
+            self.record = attach_record(self.owner)
+        except (OSError, SegmentError) as error:
+            raise ClusterError(
+                f"cannot map the index of the cluster in {data_dir}",
+                seen=error.condition if isinstance(error, SegmentError) else str(error),
+                remedy="Check that the cluster is running, with the same version of pubsub-cluster, the same "
+                "user and the same /dev/shm as this process.",
+            ) from None
+
+    def read(self) -> tuple[bytes, IndexState] | None:
+        """Return the record's bytes and meaning, or None if this life is not serving."""
+        for _ in range(READS_MAX):
+            copies = self.record.tobytes()
+            if (state := decode_state(copies)) is not None:
+                return (copies, state) if self.lease.is_held() else None
+        return None
+
+
+class Follower:
+    """Keeps a `View` of the current state. Not thread-safe."""
+
+    def __init__(self, data_dir: Path, tenant: str) -> None:
+        self._data_dir = data_dir
+        self._tenant = tenant
+        self._life: _Life | None = None
+        self._view: View | None = None
+        self._seen = b""
+        self._trusted_until_ns = 0
+        self._clock_us, self._clock_of = INT64_MIN, ""
+
+    def current(self, now_ns: int) -> View:
+        """Return a view with every change acknowledged before the monotonic time `now_ns`.
+
+        Raises
+        ------
+        ClusterError
+            The cluster is not serving.
+        """
+        life, view = self._life, self._view
+        if life is not None and view is not None and life.record.tobytes() == self._seen:
+            if now_ns < self._trusted_until_ns:
+                return view
+            if life.lease.is_held():
+                self._trusted_until_ns = now_ns + LEASE_TRUSTED_NS
+                return view
+        del life, view  # so that the old maps go before new ones are made
+        return self._follow()
+
+    def time_us(self, view: View, at: int | None) -> int:
+        """Return the time of a call: never before an earlier call's, nor before the cluster's.
+
+        A compaction drops the expressions that have expired by the cluster's time.
+        """
+        if at is None:
+            now_us = INT64_MIN if view.injected_clock else time.time_ns() // 1_000
+        else:
+            now_us = timestamp_of(at)
+            if not view.injected_clock:
+                raise CallerError(
+                    "this cluster judges validity by the system's clock",
+                    seen=now_us,
+                    remedy="Leave out `at`, or start the cluster with an injected clock.",
+                )
+        if now_us > self._clock_us:
+            self._clock_us = now_us
+        return self._clock_us
+
+    def release(self) -> None:
+        """Unmap everything; the next call starts afresh."""
+        self._life = self._view = None
+
+    def release_outdated(self) -> bool:
+        """Unmap segments that the cluster no longer uses; return whether any are still mapped."""
+        found = self._life and self._life.read()
+        if not found or self._view is None or found[1].segments != self._view.state.segments:
+            self.release()
+        return self._view is not None
+
+    def _follow(self) -> View:
+        self._seen, attempts = b"", 0
+        while True:
+            probed_ns = time.monotonic_ns()
+            life, seen, state = self._read()
+            if self._view is None or self._view.state.segments != state.segments:
+                self._view, attempts = None, attempts + 1
+                try:
+                    self._view = View(life.owner, state, self._tenant)
+                except SegmentError:
+                    if attempts >= ATTEMPTS_MAX:
+                        raise
+                    continue
+                if not life.lease.is_held():
+                    continue
+            self._view.advance(state)
+            if self._clock_of != life.name:  # an injected clock starts again with the coordinator
+                self._clock_us, self._clock_of = INT64_MIN, life.name
+            self._clock_us = max(self._clock_us, state.clock_us)
+            self._seen, self._trusted_until_ns = seen, probed_ns + LEASE_TRUSTED_NS
+            return self._view
+
+    def _read(self) -> tuple[_Life, bytes, IndexState]:
+        if self._life is not None and (found := self._life.read()) is not None:
+            return self._life, *found
+        self.release()
+        life = _Life(self._data_dir)
+        if (found := life.read()) is None:
+            raise _unavailable(self._data_dir, "it is starting, stopping or short of shared memory")
+        self._life = life
+        return life, *found
+
+
+def _identify(data_dir: Path) -> tuple[str, Owner]:
+    """Return the name of the current life, and the owner of its segments."""
+    try:
+        facts = decode_checked((data_dir / FACTS_FILE).read_bytes())
+        name = parse_name(facts["counters_segment"])
+    except FileNotFoundError:
+        raise _unavailable(data_dir, "no coordinator is running") from None
+    except OSError as error:
+        raise ClusterError(
+            f"cannot read the data directory {data_dir}",
+            seen=error.strerror,
+            remedy="Give the cluster's data directory, and run as the cluster's user.",
+        ) from None
+    except (ValueError, KeyError):
+        name = None
+    if name is None:
+        raise _unavailable(data_dir, f"{FACTS_FILE} is incomplete")
+    return facts["life"], name.owner
+
+
+def _unavailable(data_dir: Path, reason: str) -> ClusterError:
+    return ClusterError(
+        f"the cluster in {data_dir} is not serving: {reason}",
+        remedy=f"Start it (pubsub-cluster start --data {data_dir}) or wait for it, then try again.",
+    )
