@@ -11,6 +11,7 @@ from typing import Any
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
@@ -107,7 +108,7 @@ class Components:
         self.groups = GroupManager(resources.owner, *heard, config.schema, config.limits)
         clock = Clock(config.injected_clock, self.store.marks)
         self.matched = MatchCounters(lambda: self.registry.next_handle)
-        self.batches = BatchService(config, resources.slab, self.delivery, self.groups, self.matched, clock)
+        self.batches = BatchService(config, resources.slab, self.delivery, self.groups, clock)
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner)
         self.retained = RetainedService(config, self.backend, self.batches.now_us)
@@ -173,20 +174,24 @@ class Components:
             publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.receivers),
         )
         self.accounts.listen()
+        self.ledger = Ledger(
+            count=resources.count,
+            matched=self.matched,
+            activity=self.activity,
+            refusals=self.refusals,
+            delivery=self.delivery,
+        )
         self.publishing: PublishHandler = PublishHandler(
             resources=self.resources,
             frontend=self.frontend,
             reply_cache=self.reply_cache,
-            refusals=self.refusals,
             batches=self.batches,
             scheduler=self.scheduler,
             registry=self.registry,
             retained=self.retained,
-            delivery=self.delivery,
-            multicast=self.multicast,
             carry_out=self.carry_out,
             quotas=self.accounts.publish_quotas,
-            activity=self.activity,
+            ledger=self.ledger,
             release_chunk=self.building.sample_or_release,
             report_latency=lambda latency_s, now_s: self.changes.backpressure.answered(latency_s, now_s),
         )
@@ -240,7 +245,7 @@ class Components:
             "queues": {**self.publishing.queue_depths(), "changes": self.changes.item_count},
             "change_share": round(self.changes.backpressure.share(time.monotonic()), 3),
             "latency": {
-                "publish": self.publishing.latency.to_json(),
+                "publish": self.ledger.latency.to_json(),
                 "change": self.change_handler.latency.to_json(),
             },
             "refusals": self.refusals.status(),
@@ -288,6 +293,7 @@ class Components:
             steps.callback(self.incidents.flush)
             steps.callback(self.access.audit.tick, math.inf)
             steps.callback(self.resources.close)
+            steps.callback(self.ledger.settle)
             steps.callback(self.frontend.close)
             steps.callback(self.multicast.close)
             steps.callback(self.durable.close)

@@ -36,11 +36,13 @@ class RequestRouter:
     ----------
     refuses_work : bool
         Set while the cluster stops.
+    may_have_started_work : bool
+        Set by any request other than a publication; the loop clears it.
     """
 
     def __init__(self, parts: Components, stop: Callable[[], None]) -> None:
         self.parts, self._stop = parts, stop
-        self.refuses_work = False
+        self.refuses_work = self.may_have_started_work = False
 
     @fault_point("client.message")
     def handle(self, identity: bytes, message: Message | PublishRequest | PubSubError, now_s: float) -> None:
@@ -77,6 +79,8 @@ class RequestRouter:
             raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return parts.publishing.submit(identity, message, now_s, who.scope)
+        self.may_have_started_work = True
+        parts.ledger.settle()
         log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):
@@ -97,7 +101,7 @@ class RequestRouter:
             case Op.PING if len(header) > 2:
                 return parts.listen_handler.ping(header, who)
             case Op.SAMPLE:
-                recent = parts.publishing.recent[who.scope.tenant]
+                recent = parts.ledger.recent[who.scope.tenant]
                 return Reply({"schema": parts.registry.schema.to_json()}, [recent.encoded()])
             case Op.SEARCH:
                 return Reply(search(parts.registry, parts.store, header, who.scope))

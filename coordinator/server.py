@@ -13,7 +13,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 from pubsub_cluster.coordinator.components import Components
@@ -21,13 +21,11 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.maintenance.layout_import import prebuilt_layout
-from pubsub_cluster.coordinator.notifications.shard_merge import ShardPage
 from pubsub_cluster.coordinator.routing import RequestRouter
 from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S
 from pubsub_cluster.language.errors import (
-    PubSubError,
     error_from_dict,
 )
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
@@ -38,8 +36,8 @@ from pubsub_cluster.system.memory import keep_memory
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
-TICK_S = 0.1
-TIMER_INTERVAL_S = 0.01  # resolution of periodic work
+TICK_MS = 100
+TIMER_INTERVAL_S = 0.05  # of periodic work while requests arrive
 DRAIN_S_MAX = 5.0  # time allowed to finish accepted requests on stop
 # Most objects are long-lived, and a full collection takes 70 ms at a million rows, so scan each at most
 # twice. Keep young collections small: 2,000 objects take 0.7 ms.
@@ -82,6 +80,7 @@ class Coordinator:
         self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
         self._was_ready = False
         self._timers_due_s = 0.0
+        self._has_background = True  # there may be work to do between requests
         self.parts = Components(config, {} if jobs is None else jobs, gateway, self.carry_out, self.restart)
         self._router = RequestRouter(self.parts, self.stop)
 
@@ -103,6 +102,7 @@ class Coordinator:
             parts.building.catalogue_changed()
             parts.announcer.start()
             self._serving = True
+            self._work_in_background((), False, time.monotonic())
             self._report_ready()
             while not self._stopping and self._parent_pid in (None, os.getppid()):
                 self._serve_once()
@@ -131,56 +131,70 @@ class Coordinator:
             log.warning("%s. %s", OPEN_TCP_WARNING, OPEN_TCP_REMEDY, extra=event("open_tcp"))
 
     def _serve_once(self) -> None:
-        parts = self.parts
+        """Wait for something to do, and do it. Publications alone cost no look at the other components."""
+        parts, router = self.parts, self._router
+        backend, frontend = parts.backend, parts.frontend
         now_s = time.monotonic()
-        ready = parts.backend.poll(
-            [*parts.frontend.sockets, parts.store.wake_fd, parts.durable.wake_fd, *parts.multicast.sockets],
-            self._wait_ms(now_s),
-            now_s,
-        )
-        now_s = time.monotonic()
+        ready = backend.poll(self._wait_ms(now_s) if self._has_background else TICK_MS, now_s)
+        now_s, others = time.monotonic(), len(ready)
+        if backend.socket in ready:  # before deaths, so that a finished task is rarely run again
+            others -= 1
+            for child, body in backend.receive():
+                self._on_child(child, body, now_s)
         # The local socket comes last, because its requests can close the TCP socket.
-        from_clients = [socket for socket in reversed(parts.frontend.sockets) if socket in ready]
-        if len(ready) > len(from_clients):
-            self._read_children(ready, now_s)
-        if parts.store.wake_fd in ready:
-            parts.changes.hear()
-        changes_due = parts.changes.is_due(now_s, len(ready) > (parts.store.wake_fd in ready))
-        if is_changed := changes_due and parts.changes.reported and parts.changes.committed():
-            parts.building.catalogue_changed()
-        if parts.durable.wake_fd in ready:
-            parts.durable.poll()
+        for socket in frontend.sockets[::-1]:
+            if socket in ready:
+                others -= 1
+                for identity, message in frontend.receive(socket):
+                    router.handle(identity, message, now_s)
+        parts.publishing.place_waiting(now_s)
+        is_timer_due = now_s >= self._timers_due_s or not ready
+        if others or is_timer_due or self._has_background or router.may_have_started_work:
+            self._work_in_background(ready, is_timer_due, now_s)
+
+    def _work_in_background(self, ready: Collection[object], is_timer_due: bool, now_s: float) -> None:
+        parts = self.parts
+        changes, durable = parts.changes, parts.durable
+        for child in parts.backend.ended(ready):
+            self._on_death(child, now_s)
+        if is_woken := parts.store.wake_fd in ready:
+            changes.hear()
+        if changes.is_due(now_s, len(ready) > is_woken):  # at most one slice per turn, to bound latency
+            if changes.reported and changes.committed():
+                parts.building.catalogue_changed()
+            else:
+                changes.work()
+        if durable.wake_fd in ready:
+            durable.poll()
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
-        for socket in from_clients:
-            for identity, message in parts.frontend.receive(socket):
-                self._router.handle(identity, message, now_s)
-        parts.publishing.place_waiting(now_s)
-        if changes_due and not is_changed:  # at most one slice per iteration, to bound latency
-            parts.changes.work()
-        parts.durable.work()
+        durable.work()
         self.carry_out(parts.building.epochs.work())
-        if now_s >= self._timers_due_s or not ready:
+        if is_timer_due:
             self._timers_due_s = now_s + TIMER_INTERVAL_S
             self._run_timers(now_s)
+        parts.publishing.place_waiting(now_s)
+        parts.backend.watch(
+            [*parts.frontend.sockets, parts.store.wake_fd, durable.wake_fd, *parts.multicast.sockets]
+        )
+        self._router.may_have_started_work = False
+        self._has_background = not changes.idle or durable.active or parts.building.epochs.busy
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
-        wait_s = min(TICK_S, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
+        wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
         return 0 if parts.durable.busy else math.ceil(1_000 * wait_s)
-
-    def _read_children(self, ready: set[object], now_s: float) -> None:
-        # Read messages before handling deaths, so that a finished task is rarely run again.
-        for received in self.parts.backend.receive():
-            self._on_child(received.child, received.body, now_s)
-        for child in self.parts.backend.ended(ready):
-            self._on_death(child, now_s)
 
     def _serve_children(self) -> bool:
         """Serve only child processes during recovery; return False to stop."""
-        now_s = time.monotonic()
-        self._read_children(self.parts.backend.poll([], 0, now_s), now_s)
+        backend, now_s = self.parts.backend, time.monotonic()
+        ready = backend.poll(0, now_s)
+        if backend.socket in ready:
+            for child, body in backend.receive():
+                self._on_child(child, body, now_s)
+        for child in backend.ended(ready):
+            self._on_death(child, now_s)
         self._spawn_due(now_s)
         return not self._stopping
 
@@ -191,6 +205,7 @@ class Coordinator:
     def _run_timers(self, now_s: float) -> None:
         """Run periodic work."""
         parts = self.parts
+        parts.ledger.settle()
         self.carry_out(parts.scheduler.tick(now_s))
         if not parts.publishing.is_in_use(now_s):
             rows = parts.registry.catalogue.counts().rows
@@ -225,17 +240,21 @@ class Coordinator:
         if worker_idx is None:
             parts.tuner.heard_at_s = now_s
             parts.building.on_tuner_message(tuner_wire.decode_from_tuner(body), now_s)
+        elif type(message := worker_wire.decode_from_worker(body)) is worker_wire.Page:
+            self.carry_out(self._on_page(worker_idx, message, now_s))
+            return
         else:
             parts.scheduler.worker_heard(worker_idx, now_s)
-            self.carry_out(self._on_worker(worker_idx, worker_wire.decode_from_worker(body), now_s))
+            self.carry_out(self._on_worker(worker_idx, message, now_s))
+        self._has_background = True
 
     def _on_worker(
         self, worker_idx: int, message: worker_wire.FromWorker, now_s: float
     ) -> list[todo.Instruction]:
         parts = self.parts
         match message:
-            case worker_wire.Page():
-                return self._on_page(worker_idx, message, now_s)
+            case worker_wire.Scanned(task_id, is_shared):
+                return parts.scheduler.task_scanned(worker_idx, task_id, is_shared, now_s)
             case worker_wire.Hello():
                 worker = parts.scheduler.workers[worker_idx]
                 setup = parts.resources.worker_setup(worker, parts.registry.schema)
@@ -262,8 +281,7 @@ class Coordinator:
                 parts.layouts.observed(parts.scheduler.workers[worker_idx].shard_idx, message)
                 parts.tuner.observed(parts.layouts.cost_ratio(parts.tuner.summary), now_s)
                 return []
-            case worker_wire.Heartbeat():
-                return []
+        return []  # a heartbeat
 
     @fault_point("page.read")
     def _on_page(self, worker_idx: int, page: worker_wire.Page, now_s: float) -> list[todo.Instruction]:
@@ -273,13 +291,10 @@ class Coordinator:
             return []
         if page.base_us or page.delta_us:
             parts.tuner.policy.measured(page.base_us, page.delta_us)
-        shard_idx = parts.scheduler.workers[worker_idx].shard_idx
-        try:
-            answer = ShardPage(*parts.resources.results[worker_idx].read_page(run.slot_idx))
-            parts.batches.add_page(run.batch_no, shard_idx, answer, page.refused)
-        except PubSubError as error:
-            return parts.scheduler.page_refused(worker_idx, page.task_id, error, now_s)
-        return parts.scheduler.page_read(worker_idx, page.task_id, page.more, now_s)
+        if page.refused:
+            parts.batches.open[run.batch_no].refused = page.refused
+        content = parts.resources.results[worker_idx].read_page(run.slot_idx, page.size_bytes)
+        return parts.scheduler.page_read(worker_idx, run, content, page.more, now_s)
 
     def _on_death(self, worker_idx: int | None, now_s: float) -> None:
         parts = self.parts
@@ -310,10 +325,10 @@ class Coordinator:
         parts = self.parts
         for instruction in instructions:
             match instruction:
-                case todo.SendWorker(worker_idx, message):
-                    parts.backend.send_worker(worker_idx, message)
-                case todo.BatchDone(batch_no):
-                    parts.publishing.done(batch_no)
+                case todo.SendWorker():  # without sub-patterns, which are slow
+                    parts.backend.send_worker(instruction.worker_idx, instruction.message)
+                case todo.BatchDone():
+                    parts.publishing.done(instruction.batch_no, instruction.result)
                 case todo.SpawnWorker(worker_idx, delay_s, low_priority):
                     place = parts.scheduler.workers[worker_idx].place
                     parts.backend.spawn(worker_idx, time.monotonic() + delay_s, low_priority, place)
@@ -329,8 +344,6 @@ class Coordinator:
                     extra = event("resized", shards=shards, replicas=replicas)
                     log.info("resized to %d shards x %d replicas", shards, replicas, extra=extra)
                     parts.layouts.forget_observed()
-                case todo.DiscardPages(batch_no, shard_idx):
-                    parts.batches.discard_pages(batch_no, shard_idx)
                 case todo.BatchRefused(batch_no, error):
                     parts.publishing.refused(batch_no, error)
                 case todo.BatchDivided(batch_no):

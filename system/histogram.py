@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+import math
+from bisect import bisect_left, bisect_right
 from typing import Any
 
 LATENCY_BOUNDS_S = (
@@ -35,6 +36,16 @@ class LatencyHistogram:
         """Count one duration."""
         self._counts[bisect_left(LATENCY_BOUNDS_S, duration_s)] += 1
         self._sum_s += duration_s
+
+    def add_all(self, durations_s: list[float]) -> None:
+        """Count many durations; sorts the list."""
+        durations_s.sort()
+        first = 0
+        for place, bound_s in enumerate((*LATENCY_BOUNDS_S, math.inf)):
+            stop = bisect_right(durations_s, bound_s, first)
+            self._counts[place] += stop - first
+            first = stop
+        self._sum_s += sum(durations_s)
 
     def to_json(self) -> dict[str, Any]:
         """Return the histogram. ``counts`` is not cumulative, and its last item is beyond all bounds."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION
 from pubsub_cluster.workers.matching.visibility import Visibility
+from pubsub_cluster.workers.results import ResultWriter
 
 
 @dataclass(slots=True)
@@ -16,6 +17,7 @@ class Catalogue:
     name: str
     reader: CatalogueReader
     visibility: Visibility
+    results: ResultWriter
 
 
 class Catalogues:
@@ -53,4 +55,4 @@ class Catalogues:
     @staticmethod
     def _map(name: str) -> Catalogue:
         reader = CatalogueReader.attach(name)
-        return Catalogue(name, reader, Visibility(reader))
+        return Catalogue(name, reader, Visibility(reader), ResultWriter(reader))

@@ -1,78 +1,44 @@
-"""The worker's event loop: receives messages, runs `WorkerMachine`'s actions and writes result slots."""
+"""The worker's event loop: handles the coordinator's messages in order and writes result slots."""
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
 import gc
 import logging
 import os
 import time
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import numpy as np
 import zmq
 
+from pubsub_cluster.language.arrays import U1
 from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.language.errors import ClusterError, LimitError, PubSubError, error_from_dict
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.batch.payload import Payload
-from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
-from pubsub_cluster.shm.buffers.slab import SlabReader
-from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.index.layout import attach_layout
-from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memory
 from pubsub_cluster.system.process import run_at_low_priority
 from pubsub_cluster.workers import messages as wire
-from pubsub_cluster.workers.catalogues import Catalogues
-from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
-from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
-from pubsub_cluster.workers.pages import PageSpan, cut_pages
+from pubsub_cluster.workers.catalogues import Catalogue
+from pubsub_cluster.workers.results import output_over
 from pubsub_cluster.workers.slow_task import SlowTask
-from pubsub_cluster.workers.state import (
-    Action,
-    Configure,
-    Forget,
-    IndexDelta,
-    MapLayout,
-    Match,
-    SetSchema,
-    Stop,
-    UnmapLayout,
-    WorkerMachine,
-    WritePage,
-)
-from pubsub_cluster.workers.strings.relevance import PatternUse, skipped
+from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.swap import SwapWork
+from pubsub_cluster.workers.tasks import Matched, TaskMatcher
 
 LOOKUPS_REPORTED_MAX = 256
-OBSERVE_INTERVAL_US = 1_000_000
-COUNT_INTERVAL_US = 10_000
-OBSERVED_EVENTS = 16
+COUNT_INTERVAL_S = 0.01
 HEARTBEAT_S = 1.0
 SLICE_S, SHARED_SLICE_S = 0.5, 0.02
 """Time in pattern tests after which a task is parked: with one publisher, and with several."""
 log = logging.getLogger("pubsub_cluster.worker")
-
-Matched: TypeAlias = tuple[MatchResult, dict[str, Any]]  # with the fields of the first page
-
-
-class Answer:
-    """A task's paginated matches, kept until the last page is written."""
-
-    def __init__(self, result: MatchResult, pages: list[PageSpan], first_page: dict[str, Any]) -> None:
-        self.result = result
-        self.pages = pages
-        self.first_page = first_page
 
 
 class WorkerLoop:
@@ -100,14 +66,12 @@ class WorkerLoop:
         self._socket.setsockopt(zmq.RCVTIMEO, int(HEARTBEAT_S * 1_000))
         self._socket.setsockopt(zmq.IDENTITY, f"w{worker_idx}.{os.getpid()}".encode())
         self._socket.connect(endpoint)
-        self._machine = WorkerMachine()
-        self._answers: dict[int, Answer] = {}
+        self._unsent: dict[int, tuple[int, U1]] = {}  # by task: its slot, and the rest of a long result
         self._parked: dict[int, SlowTask] = {}
         self._finished: dict[int, SlowTask] = {}
         self._swap = SwapWork()
         self._running = True
-        self._observe_at_us = 0
-        self._count_at_us = 0
+        self._count_at_s = 0.0
         self._counted_ns = 0
         self._heartbeat_at_s = 0.0
         self._has_freed = False
@@ -120,13 +84,12 @@ class WorkerLoop:
             if self._parked and not self._wait_with_parked():
                 continue
             try:
-                body = self._socket.recv(zmq.NOBLOCK if self._swap.is_pending or self._parked else 0)
+                body = self._socket.recv(zmq.NOBLOCK if self._parked or self._swap.is_pending else 0)
             except zmq.Again:  # no message is waiting
                 self._heartbeat()
                 self._unmap(self._swap.idle(self._forget_pages))
             else:
-                for action in self._machine.receive(wire.decode_to_worker(body)):
-                    self._do(action)
+                self._handle(wire.decode_to_worker(body))
             for attached in self._swap.work():
                 self._send(attached)
         for slow in (self._parked | self._finished).values():
@@ -154,254 +117,176 @@ class WorkerLoop:
             self._heartbeat_at_s = now_s + HEARTBEAT_S
             self._send(wire.Heartbeat())
             if self._counted_ns:  # configured
-                self._count_busy(now_us())
+                self._count_busy()
         if self._has_freed and not self._swap.is_pending:  # there was nothing to do for a second
             self._has_freed = False
             release_memory()
 
     @fault_point("worker.message")
-    def _do(self, action: Action) -> None:
-        match action:  # the most frequent first
-            case Match(task):
-                self._match(task)
-            case WritePage():
-                self._write_page(action)
-            case IndexDelta(message):
+    def _handle(self, message: wire.ToWorker) -> None:
+        if type(message) is wire.Task:
+            self._counters.begin(message.task_id)  # lets the coordinator attribute a crash to this task
+            self._answer(message)
+            self._counters.begin(0)
+            return
+        match message:
+            case wire.Continue(task_id):
+                self._send(wire.Page(task_id, *self._next_page(task_id)))
+            case wire.CatchUp():
                 self._catch_up(message)
-            case Configure(setup):
-                self._configure(setup)
-            case SetSchema(schema):
-                self._engine.schema = self._schema = Schema.from_json(schema)
-            case MapLayout(message):
+            case wire.Setup():
+                self._configure(message)
+            case wire.SchemaExtended(schema):
+                self._matcher.engine.schema = Schema.from_json(schema)
+            case wire.AttachLayout():
                 self._map_layout(message)
-            case UnmapLayout(generation):
+            case wire.DropLayout(generation):
                 self._unmap(self._swap.retire(generation))
-            case Forget(task_id):
-                del self._answers[task_id]
-            case Stop():
+            case wire.Shutdown():
                 self._running = False
 
     def _map_layout(self, message: wire.AttachLayout) -> None:
+        matcher, generation = self._matcher, message.generation
         try:
             layout = attach_layout(message.segment)
             mine = np.frombuffer(message.partition_mine, np.uint8)
             counts = CatalogueCounts(*message.base_counts)
-            catalogue = self._catalogues.attach(message.generation, message.catalogue_segment)
-            self._engine.attach_layout(message.generation, layout, counts, mine, catalogue)
-            lookups = self._engine.lookups(message.generation)[:LOOKUPS_REPORTED_MAX]
+            catalogue = matcher.catalogues.attach(generation, message.catalogue_segment)
+            matcher.engine.attach_layout(generation, layout, counts, mine, catalogue)
+            lookups = matcher.engine.lookups(generation)[:LOOKUPS_REPORTED_MAX]
             shard = self._setup.shard_idx, self._setup.shard_count
-            attached = wire.LayoutAttached(message.generation, lookups)
-            self._swap.add(attached, self._engine, shard, message.catalogue_segment)
+            attached = wire.LayoutAttached(generation, lookups)
+            self._swap.add(attached, matcher.engine, shard, message.catalogue_segment)
         except Exception as error:  # keep serving the generations already attached
-            log.exception("generation %d cannot be mapped", message.generation)
-            self._engine.drop_layout(message.generation)
-            self._catalogues.drop(message.generation)
-            self._send(wire.LayoutRefused(message.generation, error_body(error)))
+            log.exception("generation %d cannot be mapped", generation)
+            matcher.drop(generation)
+            self._send(wire.LayoutRefused(generation, error_body(error)))
 
     def _forget_pages(self, generation: int) -> Iterator[None]:
-        if (layout := self._engine.layout(generation)) is not None:  # None: it could not be mapped
+        if (layout := self._matcher.engine.layout(generation)) is not None:  # None: it could not be mapped
             yield from forget_pages(layout.info)
-        if (catalogue := self._catalogues.unshared(generation)) is not None:
+        if (catalogue := self._matcher.catalogues.unshared(generation)) is not None:
             yield from forget_pages(catalogue.reader.columns.handle)
 
     def _unmap(self, generations: list[int]) -> None:
         for generation in generations:
-            self._engine.drop_layout(generation)
-            self._catalogues.drop(generation)
+            self._matcher.drop(generation)
             self._has_freed = True
 
     @fault_point("worker.configure")
     def _configure(self, setup: wire.Setup) -> None:
-        started_us = now_us()
+        started_s = time.monotonic()
         self._setup = setup
-        self._limits = Limits(**setup.limits)
-        self._schema = Schema.from_json(setup.schema)
-        self._slab = SlabReader.attach(setup.slab_segment)
         self._slots = ResultSlots.attach(setup.results_segment)
+        self._outputs = [output_over(page) for page in self._slots.pages]
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
-        self._catalogues = Catalogues(setup.catalogue_segment)
         run_at_low_priority(self._warm_up) if self._is_low_priority else self._warm_up()
         gc.freeze()  # scanning Numba's long-lived objects would stall a batch for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()
-        self._send(wire.Ready((now_us() - started_us) // 1_000, self._pinned_cpu))
+        self._send(wire.Ready(int(1_000 * (time.monotonic() - started_s)), self._pinned_cpu))
 
     def _warm_up(self) -> None:
-        catalogue = self._catalogues.of(EMPTY_GENERATION)
-        candidates_max = max(self._limits.matches_per_batch_max, CANDIDATES_MIN)
-        limits = dataclasses.replace(self._limits, matches_per_batch_max=candidates_max)
-        self._engine = _engine(catalogue.reader, self._schema, limits, self._setup.engine)
-        self._engine.warm_up()
-        catalogue.visibility.warm_up()
+        self._matcher = TaskMatcher(self._setup, self._send)
+        self._matcher.warm_up()
 
     def _catch_up(self, message: wire.CatchUp) -> None:
         shard = self._setup.shard_idx, self._setup.shard_count
-        self._engine.catch_up(message.generation, message.row_count, shard, message.version)
-        self._count_busy(now_us())
+        self._matcher.engine.catch_up(message.generation, message.row_count, shard, message.version)
+        self._count_busy()
         self._send(wire.Heartbeat())  # these messages can keep `recv` from ever timing out
 
-    def _match(self, task: wire.Task) -> None:
-        self._counters.begin(task.task_id)  # lets the coordinator attribute a crash to this task
-        self._answer(task)
-        self._counters.begin(0)
-
     def _answer(self, task: wire.Task) -> None:
+        task_id, counters = task.task_id, self._counters
         try:
-            slow = self._finished.pop(task.task_id, None)
-            matched = self._match_or_park(task) if slow is None else self._collect(task, slow)
+            catalogue = self._matcher.catalogues.of(task.generation)
+            slow = self._finished.pop(task_id, None)
+            matched = self._match_or_park(task, catalogue) if slow is None else self._collect(task, slow)
+            if matched is None:
+                self._send(wire.TaskParked(task_id))
+                return
+            size_bytes, more = self._first_page(task, catalogue, matched)
         except Exception as error:  # fail the batch, not the worker
             if not isinstance(error, PubSubError):
-                log.exception("task %d failed", task.task_id)
-            self._machine.failed(task.task_id)
-            self._send(wire.TaskFailed(task.task_id, error_body(error)))
+                log.exception("task %d failed", task_id)
+            self._send(wire.TaskFailed(task_id, error_body(error)))
             return
-        if matched is None:
-            self._machine.failed(task.task_id)
-            self._send(wire.TaskParked(task.task_id))
-            return
-        result, first_page = matched
-        pages = cut_pages(result.event_offsets, self._slots.page_rows_max, self._slots.page_events_max)
-        self._answers[task.task_id] = Answer(result, pages, first_page)
-        for action in self._machine.matched(task.task_id, len(pages)):
-            self._do(action)
-        self._counters.add("tasks", 1)
-        self._counters.add("events", len(result.event_offsets) - 1)
-        if (at_us := now_us()) >= self._count_at_us:
-            self._count_busy(at_us)
+        if matched.fallback_count and self._setup.shard_idx == 0:  # every shard has the same events
+            counters.add("fallback_events", matched.fallback_count)
+        self._send(wire.Page(task_id, size_bytes, more, matched.refused, matched.base_us, matched.delta_us))
+        if type(task.source) is not wire.ShardResults:
+            counters.add("tasks", 1)
+            counters.add("events", len(matched.offsets) - 1)
+        if time.monotonic() >= self._count_at_s:
+            self._count_busy()
 
-    def _match_or_park(self, task: wire.Task) -> Matched | None:
+    def _match_or_park(self, task: wire.Task, catalogue: Catalogue) -> Matched | None:
         try:
             with TimeSlice(SLICE_S if task.sharing is wire.Sharing.NOBODY else SHARED_SLICE_S):
-                return self._matched(task, reports=True)
+                return self._matcher.match(task, catalogue)
         except OutOfTime as step:
             if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
                 raise ClusterError("a coalesced batch is slow") from None
-            work = partial(self._encoded, task)
+            work = partial(self._match_in_fork, task, catalogue)
             self._parked[task.task_id] = SlowTask(work, str(step), self._setup.batch_deadline_s)
             return None
+        finally:
+            self._swap.note_batch(catalogue.name, self._matcher.counts, task.version)
+
+    def _match_in_fork(self, task: wire.Task, catalogue: Catalogue) -> bytes:
+        """Match without using the socket or the counters; `_collect` reads the output."""
+        skipped.set(self._matcher.patterns(task).unused())
+        try:
+            found = self._matcher.match(task, catalogue, may_send=False)
+        except PubSubError as error:
+            return msgspec.msgpack.encode(error.to_dict())
+        offsets, rows, *rest = msgspec.structs.astuple(found)
+        return msgspec.msgpack.encode([offsets.tobytes(), rows.astype(np.int32).tobytes(), *rest])
 
     def _collect(self, task: wire.Task, slow: SlowTask) -> Matched:
         try:
-            output = slow.result()
+            found = msgspec.msgpack.decode(slow.result())
         except LimitError as error:
-            tenants = self._catalogues.of(task.generation).visibility.tenants
-            is_shared = tenants.follow(0) or TENANTS_FIELD in self._slab.read(task.chunk_idx)[0]
-            if is_shared and not self._patterns(task).uses(error.seen):  # it may be another tenant's
+            # The pattern may be another tenant's.
+            if self._matcher.has_tenants(task) and not self._matcher.patterns(task).uses(error.seen):
                 log.warning("refused a batch: %s", error)
                 error.seen, error.remedy = None, f"The cluster's log names the cause. {error.remedy}"
             raise
-        return _decoded(output)
+        if isinstance(found, dict):
+            raise error_from_dict(found)
+        offsets, rows, *rest = found
+        return Matched(np.frombuffer(offsets, np.int64).copy(), np.frombuffer(rows, np.int32).copy(), *rest)
 
-    def _patterns(self, task: wire.Task) -> PatternUse:
-        """Return the patterns of the visible subscriptions of the task's tenant."""
-        catalogue, counts = self._catalogues.of(task.generation), CatalogueCounts(*task.counts)
-        tenants = catalogue.visibility.tenants
-        tenants.follow(counts.owners)
-        is_own = np.isin(
-            tenants.of(np.arange(counts.rows)), event_tenants(self._slab.read(task.chunk_idx)[0])
-        )
-        is_visible = catalogue.visibility.mask(counts, task.version, task.now_us)
-        return PatternUse(catalogue.reader, counts, is_own & is_visible)
+    def _first_page(self, task: wire.Task, catalogue: Catalogue, matched: Matched) -> tuple[int, bool]:
+        """Write the result, or its start, to the task's slot; return the size and whether more follows."""
+        slot = self._outputs[task.slot_idx]
+        size_bytes = catalogue.results.write(matched.offsets, matched.rows, task.plan, slot)
+        if size_bytes <= len(slot.text):
+            return size_bytes, False
+        whole = np.zeros(size_bytes, np.uint8)
+        catalogue.results.write(matched.offsets, matched.rows, task.plan, output_over(whole))
+        self._unsent[task.task_id] = task.slot_idx, whole
+        return self._next_page(task.task_id)
 
-    def _encoded(self, task: wire.Task) -> bytes:
-        """Match in a fork, which must not use the socket or the counters; the inverse is `_decoded`."""
-        skipped.set(self._patterns(task).unused())
-        try:
-            result, first_page = self._matched(task, reports=False)
-        except PubSubError as error:
-            return msgspec.msgpack.encode(error.to_dict())
-        rows = result.rows.astype(np.int32, copy=False)
-        return msgspec.msgpack.encode([result.event_offsets.tobytes(), rows.tobytes(), first_page])
+    def _next_page(self, task_id: int) -> tuple[int, bool]:
+        slot_idx, rest = self._unsent.pop(task_id)
+        page = self._slots.pages[slot_idx]
+        size_bytes = min(len(page), len(rest))
+        page[:size_bytes] = rest[:size_bytes]
+        if size_bytes < len(rest):
+            self._unsent[task_id] = slot_idx, rest[size_bytes:]
+        return size_bytes, size_bytes < len(rest)
 
-    def _matched(self, task: wire.Task, reports: bool) -> Matched:
-        started_us, engine, setup = now_us(), self._engine, self._setup
-        header, buffers = self._slab.read(task.chunk_idx)
-        counts = CatalogueCounts(*task.counts)
-        catalogue = self._catalogues.of(task.generation)
-        has_tenants = catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header
-
-        def visible(events: EventBatch, first: int = 0) -> MatchResult:
-            if has_tenants:
-                events.set_tenants(event_tenants(header)[first : first + events.event_count])
-            shard = setup.shard_idx, setup.shard_count
-            keep = catalogue.visibility.filter_for(events, counts, task.version, task.now_us)
-            return engine.match_batch(events, task.generation, counts, *shard, task.version, keep)
-
-        batch = engine.read(header, buffers, counts, catalogue.reader)
-        if reports and batch.fallback_count and setup.shard_idx == 0:  # every shard reads the same events
-            self._counters.add("fallback_events", batch.fallback_count)
-        refused = {event_idx: error.to_dict() for event_idx, error in batch.refused.items()}
-        decoded_us = now_us()
-        self._swap.note_batch(catalogue.name, counts, task.version)
-        try:
-            result = visible(batch)
-        except LimitError as error:
-            reports = False  # the next read invalidates `batch`
-            result = match_in_pieces(
-                lambda piece, first: visible(
-                    engine.read(piece.header, piece.buffers, counts, catalogue.reader), first
-                ),
-                Payload(header, list(buffers), {}),
-                error,
-                self._limits.matches_per_batch_max,
-            )
-        matched_us = now_us()
-        if reports and matched_us >= self._observe_at_us and task.generation:
-            self._observe_at_us = matched_us + OBSERVE_INTERVAL_US
-            with contextlib.suppress(OutOfTime):
-                self._observe(batch, task.generation)
-        return result, {
-            "refused": refused,
-            "decode_us": decoded_us - started_us,
-            "base_us": matched_us - decoded_us - result.delta_us,
-            "delta_us": result.delta_us,
-        }
-
-    def _count_busy(self, at_us: int) -> None:
+    def _count_busy(self) -> None:
         """Update the CPU time counter. Reading the clock takes microseconds, so callers throttle this."""
-        self._count_at_us = at_us + COUNT_INTERVAL_US
+        self._count_at_s = time.monotonic() + COUNT_INTERVAL_S
         busy_ns = time.process_time_ns()
         self._counters.add("busy_us", (busy_ns - self._counted_ns) // 1_000)
         self._counted_ns = busy_ns
 
-    def _observe(self, batch: EventBatch, generation: int) -> None:
-        """Report the work for a few events. This must precede the reply, which releases the batch's chunk."""
-        seen = self._engine.observe(batch, generation, OBSERVED_EVENTS)
-        self._send(wire.Observed(generation, seen.event_count, seen.work.reshape(-1).tolist()))
-
-    def _write_page(self, action: WritePage) -> None:
-        answer = self._answers[action.task_id]
-        page = answer.pages[action.page_idx]
-        rows = answer.result.rows[page.row_start : page.row_stop]
-        self._slots.write_page(action.slot_idx, page.first_event, page.counts, rows)
-        facts: dict[str, Any] = {"refused": {}, "decode_us": 0, "base_us": 0, "delta_us": 0}
-        if action.page_idx == 0:
-            facts = answer.first_page
-        self._send(wire.Page(action.task_id, action.more, **facts))
-
     @fault_point("worker.send")
     def _send(self, message: wire.FromWorker) -> None:
         self._socket.send(wire.encode(message))
-
-
-def _decoded(output: bytes) -> Matched:
-    found = msgspec.msgpack.decode(output)
-    if isinstance(found, dict):
-        raise error_from_dict(found)
-    offsets, rows, first_page = found
-    return MatchResult(np.frombuffer(offsets, np.int64), np.frombuffer(rows, np.int32)), first_page
-
-
-def _engine(catalogue: CatalogueReader, schema: Schema, limits: Limits, name: str) -> MatchEngine:
-    if name == "layout":
-        return MatchEngine(catalogue, schema, limits)
-    engine: MatchEngine = engine_plugin().MatcherEngine(catalogue, schema, limits, name)
-    return engine
-
-
-def now_us() -> int:
-    """Return a monotonic time in microseconds."""
-    return time.perf_counter_ns() // 1_000
 
 
 def error_body(error: Exception) -> dict[str, Any]:

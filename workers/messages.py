@@ -1,7 +1,7 @@
 """MessagePack messages between the coordinator and a worker. Each docstring starts with the sender.
 
-Bulk data stays in shared memory: a task names a slab chunk and a result slot. Messages are self-contained, so
-a restarted worker needs no history. A segment is fully written before a message refers to it.
+Payloads and results stay in shared memory: a task names a slab chunk and a result slot. Messages are
+self-contained, so a restarted worker needs no history. A segment is written before a message refers to it.
 """
 
 from __future__ import annotations
@@ -20,14 +20,18 @@ AttributeLookup: TypeAlias = tuple[str, str, int, str, int]
 """
 
 
-class Hello(msgspec.Struct, tag="hello", frozen=True):
+class _Message(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    pass
+
+
+class Hello(_Message, tag="hello", frozen=True):
     """Worker: started, and waiting for `Setup`."""
 
     worker_idx: int
     pid: int
 
 
-class Setup(msgspec.Struct, tag="setup", frozen=True):
+class Setup(_Message, tag="setup", frozen=True):
     """Coordinator: the segments to map and the worker's shard.
 
     An `engine` other than ``layout`` is a matcher's name (`algorithms.engine_plugin`).
@@ -46,7 +50,7 @@ class Setup(msgspec.Struct, tag="setup", frozen=True):
     batch_deadline_s: float = BATCH_DEADLINE_S
 
 
-class AttachLayout(msgspec.Struct, tag="attach", frozen=True):
+class AttachLayout(_Message, tag="attach", frozen=True):
     """Coordinator: map this generation; `partition_mine` has a byte per partition, 1 where it is yours.
 
     Its rows are those of `catalogue_segment`.
@@ -59,13 +63,13 @@ class AttachLayout(msgspec.Struct, tag="attach", frozen=True):
     catalogue_segment: str
 
 
-class DropLayout(msgspec.Struct, tag="drop", frozen=True):
+class DropLayout(_Message, tag="drop", frozen=True):
     """Coordinator: this generation is retired. Unmap its catalogue too if no other uses it."""
 
     generation: int
 
 
-class SchemaExtended(msgspec.Struct, tag="schema", frozen=True):
+class SchemaExtended(_Message, tag="schema", frozen=True):
     """Coordinator: use this extended schema for later batches."""
 
     schema: dict[str, Any]
@@ -79,20 +83,51 @@ class Sharing(enum.Enum):
     BATCH = 2  # the batch itself has events of several publishers
 
 
-class Task(msgspec.Struct, tag="task", frozen=True):
-    """Coordinator: match the batch in `chunk_idx` at this version and time, and write to `slot_idx`."""
+class Scan(enum.Enum):
+    """Where a task's scan of its batch comes from (`workers.shared_scan`)."""
+
+    OWN = 0
+    WRITE = 1  # its own, which it shares and announces with `Scanned`
+    READ = 2
+
+
+class OneEvent(_Message, tag="event", frozen=True):
+    """A batch of one event of the default tenant, which is cheaper to send than to put in the slab."""
+
+    format: str
+    document: bytes
+
+
+class ShardResults(_Message, tag="results", frozen=True):
+    """The result of each shard, to be merged."""
+
+    event_count: int
+    results: list[bytes]
+
+
+Source: TypeAlias = int | OneEvent | ShardResults
+"""The input of a task; a number is a slab chunk."""
+
+
+class Task(_Message, tag="task", frozen=True):
+    """Coordinator: match `source` at this version and time, and write the result to `slot_idx`.
+
+    `plan` says which replies to write (`shm.buffers.results`).
+    """
 
     task_id: int
     generation: int
     counts: Counts
     version: int
     now_us: int
-    chunk_idx: int
+    source: Source
     slot_idx: int
     sharing: Sharing = Sharing.NOBODY
+    plan: bytes = b""
+    scan: Scan = Scan.OWN
 
 
-class CatchUp(msgspec.Struct, tag="catch_up", frozen=True):
+class CatchUp(_Message, tag="catch_up", frozen=True):
     """Coordinator: index the delta up to `row_count` now; no later task has an older version."""
 
     generation: int
@@ -100,58 +135,59 @@ class CatchUp(msgspec.Struct, tag="catch_up", frozen=True):
     version: int
 
 
-class Continue(msgspec.Struct, tag="continue", frozen=True):
+class Continue(_Message, tag="continue", frozen=True):
     """Coordinator: the page of this task is read; write the next one."""
 
     task_id: int
 
 
-class Forget(msgspec.Struct, tag="forget", frozen=True):
-    """Coordinator: discard the remaining pages of this task."""
-
-    task_id: int
-
-
-class Shutdown(msgspec.Struct, tag="shutdown", frozen=True):
+class Shutdown(_Message, tag="shutdown", frozen=True):
     """Coordinator: finish and exit."""
 
 
-class LayoutAttached(msgspec.Struct, tag="attached", frozen=True):
+class LayoutAttached(_Message, tag="attached", frozen=True):
     """Worker: the generation is ready for tasks, with these lookup methods."""
 
     generation: int
     lookups: list[AttributeLookup] = []
 
 
-class LayoutRefused(msgspec.Struct, tag="refused", frozen=True):
+class LayoutRefused(_Message, tag="refused", frozen=True):
     """Worker: the generation could not be mapped. Other generations are unaffected."""
 
     generation: int
     error: dict[str, Any]
 
 
-class Ready(msgspec.Struct, tag="ready", frozen=True):
+class Ready(_Message, tag="ready", frozen=True):
     """Worker: kernels are loaded and segments are mapped."""
 
     warm_up_ms: int
     pinned_cpu: int | None
 
 
-class Page(msgspec.Struct, tag="page", frozen=True):
-    """Worker: a page of the task's matches is in its result slot.
+class Scanned(_Message, tag="scanned", frozen=True):
+    """Worker: the other shards may start, and read this task's scan if `is_shared`."""
 
-    `refused` (first page only) maps event indices to error dictionaries; `more` asks for `Continue`.
+    task_id: int
+    is_shared: bool
+
+
+class Page(_Message, tag="page", frozen=True):
+    """Worker: so many bytes of the task's result are in its slot; `more` asks for `Continue`.
+
+    Only the first page has the errors of refused events, by index, and the times.
     """
 
     task_id: int
+    size_bytes: int
     more: bool
-    refused: dict[int, dict[str, Any]]
-    decode_us: int
-    base_us: int
-    delta_us: int
+    refused: dict[int, dict[str, Any]] = {}
+    base_us: int = 0
+    delta_us: int = 0
 
 
-class Observed(msgspec.Struct, tag="observed", frozen=True):
+class Observed(_Message, tag="observed", frozen=True):
     """Worker: the work counted for a sample of events.
 
     `work` has probes, clusters met and candidates of each table, then those of the slots.
@@ -162,37 +198,38 @@ class Observed(msgspec.Struct, tag="observed", frozen=True):
     work: list[int]
 
 
-class TaskFailed(msgspec.Struct, tag="failed", frozen=True):
+class TaskFailed(_Message, tag="failed", frozen=True):
     """Worker: the whole batch failed."""
 
     task_id: int
     error: dict[str, Any]
 
 
-class TaskParked(msgspec.Struct, tag="parked", frozen=True):
+class TaskParked(_Message, tag="parked", frozen=True):
     """Worker: the task is slow and goes on in a fork; its result slot is free for others."""
 
     task_id: int
 
 
-class TaskReady(msgspec.Struct, tag="task_ready", frozen=True):
+class TaskReady(_Message, tag="task_ready", frozen=True):
     """Worker: a parked task has finished; send it again with a result slot."""
 
     task_id: int
 
 
-class Heartbeat(msgspec.Struct, tag="heartbeat", frozen=True):
+class Heartbeat(_Message, tag="heartbeat", frozen=True):
     """Worker: alive and idle."""
 
 
 ToWorker: TypeAlias = (
-    Setup | SchemaExtended | AttachLayout | DropLayout | Task | CatchUp | Continue | Forget | Shutdown
+    Setup | SchemaExtended | AttachLayout | DropLayout | Task | CatchUp | Continue | Shutdown
 )
 FromWorker: TypeAlias = (
     Hello
     | Ready
     | LayoutAttached
     | LayoutRefused
+    | Scanned
     | Page
     | Observed
     | TaskFailed

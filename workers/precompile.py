@@ -20,6 +20,8 @@ from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.matching.ids import RowIds
 from pubsub_cluster.workers.matching.visibility import Visibility
 from pubsub_cluster.workers.matching.warm_up import one_event_payloads
+from pubsub_cluster.workers.results import ResultWriter
+from pubsub_cluster.workers.shared_scan import warm_up_shared_scan
 
 
 class Precompiled(NamedTuple):
@@ -74,6 +76,8 @@ def run_matching_kernels() -> None:
 
 def _run_kernels(matchers: Iterable[str]) -> None:
     run_matching_kernels()
+    ResultWriter(CatalogueReader.of(CatalogueWriter.in_memory(1))).warm_up()
+    warm_up_shared_scan()
     lines = [b'{"a":"text"}']
     LinePrefilter([b"text"]).passing(lines)
     LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project(lines)

@@ -1,11 +1,12 @@
 """Authenticates and authorises every request.
 
-Nothing is remembered about a connection. Each request and each notification is checked against the current
-accounts, so a revocation also ends the rights of open connections.
+Each request and each notification is checked against the current accounts, so a revocation also ends the
+rights of open connections. The right to publish is cached until the accounts change.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping
 from typing import Any
@@ -17,6 +18,8 @@ from pubsub_cluster.coordinator.transport.peers import KEY, LOCAL, OPEN_TCP, TOK
 from pubsub_cluster.language.errors import AuthenticationError, PubSubError
 from pubsub_cluster.language.tenants import Scope, check_label
 from pubsub_cluster.protocol.messages import Message, PublishRequest
+
+PUBLISHERS_MAX = 4_096
 
 
 class AccessControl:
@@ -51,6 +54,9 @@ class AccessControl:
 
     def check(self, identity: bytes, message: Message | PublishRequest) -> Principal:
         """Return the sender of a permitted request; raise `AuthenticationError` or `ForbiddenError`."""
+        known = self._publishers.get(identity) if type(message) is PublishRequest else None
+        if known is not None and time.time() < known[1]:
+            return known[0]
         who = self.principal(split_identity(identity)[0])
         if who is None:
             raise AuthenticationError(
@@ -59,6 +65,10 @@ class AccessControl:
             )
         if isinstance(message, PublishRequest):
             authorise(who, message.op)
+            if len(self._publishers) >= PUBLISHERS_MAX:
+                self._publishers.clear()
+            expires_at = None if who.account is None else self.accounts.by_name[who.account].expires_at
+            self._publishers[identity] = who, math.inf if expires_at is None else expires_at
         elif authorise(who, request := request_type(message.op, message.header)).is_logged:
             self.audit.action(who.label, request, message.header)
         return who
@@ -81,6 +91,7 @@ class AccessControl:
         return {"tcp": tcp, "listen": listen, **counts}
 
     def _index_accounts(self) -> None:
+        self._publishers: dict[bytes, tuple[Principal, float]] = {}  # who may publish, and until when
         accounts = self.accounts.by_name.items()
         self._names: dict[bytes, dict[str, str]] = {
             TOKEN: {one.token_hash: name for name, one in accounts},

@@ -6,7 +6,6 @@ request for them and are dropped when the requests stop, so they cost nothing wh
 
 from __future__ import annotations
 
-import itertools
 import logging
 import time
 from collections import deque
@@ -14,12 +13,12 @@ from typing import Any, TypeVar
 
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History
 from pubsub_cluster.coordinator.activity.tail import Tail
-from pubsub_cluster.coordinator.events.batches import Answered, OpenBatch
-from pubsub_cluster.coordinator.notifications.shard_merge import Parts
+from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
 MARKS_MAX = 1_000
 TAIL_IDLE_S = 5.0
@@ -46,36 +45,35 @@ class ActivityRecorder:
         """Record a change that may affect throughput."""
         self._marks.append({"at_s": self._now_s(), "kind": kind, **details})
 
-    def add(self, batch: OpenBatch, answered: Answered) -> None:
-        """Record a matched batch."""
-        clock_s = time.monotonic()
-        now_s = self._epoch_s + clock_s
-        latencies_s = [clock_s - publication.received_s for publication in batch.group]
-        self._cluster.add(int(now_s), batch.event_count - len(batch.refused), batch.match_count, latencies_s)
-        if self._histories or self._tails:
-            try:
-                self._add_by_tenant(batch, answered, latencies_s, now_s)
-            except Exception:  # watching must never fail a batch
-                log.exception("could not record batch %s", batch.group[0].key)
+    def add(self, finished: list[tuple[OpenBatch, Answered, float]]) -> None:
+        """Record matched batches, each with its replies and its monotonic time."""
+        for batch, answered, clock_s in finished:
+            now_s = self._epoch_s + clock_s
+            latencies_s = [clock_s - publication.received_s for publication in batch.group]
+            events = batch.event_count - len(batch.refused)
+            self._cluster.add(int(now_s), events, batch.match_count, latencies_s)
+            if self._histories or self._tails:
+                try:
+                    self._add_by_tenant(batch, answered, latencies_s, now_s)
+                except Exception:  # watching must never stop the cluster
+                    log.exception("could not record batch %s", batch.group[0].key)
 
     def _add_by_tenant(
         self, batch: OpenBatch, answered: Answered, latencies_s: list[float], now_s: float
     ) -> None:
-        parts = None
-        for number, (publication, reply) in enumerate(answered):
-            if reply.error is not None or batch.merged is None:
+        match_counts = directory_of(batch.result, len(batch.group))[2::DIRECTORY_WORDS]
+        for number, span in enumerate(batch.spans()):
+            publication, reply = answered[number]
+            if reply.error is not None:
                 continue
-            tenant, fields = publication.tenant, reply.fields
+            tenant, refused = publication.tenant, list(batch.refused_between(*span))
             if tenant in self._histories:
-                events = fields["event_count"] - len(fields["refused"])
+                events = publication.form.event_count - len(refused)
                 self._histories[tenant][0].add(
-                    int(now_s), events, fields["match_count"], [latencies_s[number]]
+                    int(now_s), events, match_counts[number], [latencies_s[number]]
                 )
             if tenant in self._tails and (tail := self._tails[tenant][0]).wants(now_s):
-                sizes = (one.form.event_count for one in batch.group)
-                parts = parts or Parts(batch.merged, [0, *itertools.accumulate(sizes)])
-                refused = [int(event_idx) for event_idx in fields["refused"]]
-                tail.add(publication, parts.part(number), refused, batch.catalogue, now_s)
+                tail.add(publication, batch.matches(*span), refused, batch.catalogue, now_s)
 
     def tick(self) -> None:
         """Mark a resize once its workers are ready, and drop what nobody has asked for lately."""

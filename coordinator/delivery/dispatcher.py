@@ -18,8 +18,11 @@ from pubsub_cluster.coordinator.delivery.durable.service import DurableService, 
 from pubsub_cluster.coordinator.delivery.multicast.sender import Bools, GroupLocator, Multicast
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listener, Listeners
-from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch, build_notifications
-from pubsub_cluster.coordinator.notifications.shard_merge import Merged
+from pubsub_cluster.coordinator.notifications.notifications import (
+    Merged,
+    NotificationBatch,
+    build_notifications,
+)
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import LimitError, PubSubError

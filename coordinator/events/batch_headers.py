@@ -26,6 +26,8 @@ FORMS_SIZE_BYTES_MAX = 1 << 20
 FORM_KEPT_SIZE_BYTES_MAX = 1 << 16
 HEADS_SIZE_BYTES_MAX = 1 << 18
 """Limit on the chunk heads cached per shape, one for each count of coalesced batches."""
+ONE_ROW_HEADER_BYTES_MAX = 64
+_ZERO = bytes(8)
 _ITEM_BYTES = {**INTEGER_BYTES, "float64": 8}
 
 
@@ -53,6 +55,11 @@ class BatchShape:
         Size of a dense batch, and of each column without padding.
     value_count : int
         Total values in all columns; a worker's cost does not depend on their width.
+    extent : int
+        Size for the limit of a coalesced batch: values for dense columns, at least three per event, and
+        otherwise events.
+    is_one_row : bool
+        Whether it is a single document that needs no conversion.
     """
 
     def __init__(self, batch: dict[str, Any], sizes: list[Any] | None = None) -> None:
@@ -77,6 +84,8 @@ class BatchShape:
             and sizes == [self.part_bytes] * len(columns)
             and set(map(type, sizes)) == {int}
         )
+        self.extent = max(self.value_count, 3 * self.event_count) if self.is_dense else self.event_count
+        self.is_one_row = self.event_count == 1 and self.format != "columns" and self.times is None
         self._heads: dict[int, ChunkHead] = {}
         self._heads_size_bytes = 0
 
@@ -129,6 +138,29 @@ class BatchShapeCache:
         self._limits = limits
         self._known: dict[tuple[bytes, bytes], BatchShape] = {}
         self._size_bytes = 0
+
+    def read(
+        self, batch: msgspec.Raw, sizes: msgspec.Raw | msgspec.UnsetType, frames: Sequence[Buffer]
+    ) -> tuple[BatchShape, Sequence[Buffer], int]:
+        """Validate a request's payload; return its shape, the frames that go with that, and its size.
+
+        Raises
+        ------
+        ProtocolError, LimitError
+            The header is invalid, or the frames do not match it.
+        """
+        # Single events differ in size, so each would be a new shape. They are unpacked instead.
+        form = self._known.get((bytes(batch), b"")) if len(batch) <= ONE_ROW_HEADER_BYTES_MAX else None
+        if form is not None and form.is_one_row and sizes is not msgspec.UNSET and len(frames) == 1:
+            frame = frames[0]
+            stop = 16 + int.from_bytes(frame[8:16], "little")
+            is_packed = len(frame) == stop + 7 & ~7 and bytes(sizes) == b"[16,%d]" % (stop - 16)
+            if is_packed and frame[:8] == _ZERO and stop <= self._limits.batch_size_bytes_max:
+                return form, (frame[:16], frame[16:stop]), stop
+        form = self.of(batch, sizes)
+        if form.is_one_row and sizes is not msgspec.UNSET:
+            self.of(batch, msgspec.UNSET)
+        return form, frames, form.check(frames, self._limits)
 
     def of(self, batch: msgspec.Raw, sizes: msgspec.Raw | msgspec.UnsetType) -> BatchShape:
         """Return the shape for a request's raw ``batch`` and ``sizes`` fields.

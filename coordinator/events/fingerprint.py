@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import re
 import zlib
+from collections.abc import Sequence
 
-from pubsub_cluster.coordinator.events.publish_queue import Publication
+from pubsub_cluster.coordinator.events.batch_headers import BatchShape
+from pubsub_cluster.protocol.messages import Buffer
 
 SAMPLED_BYTES = 4_096
 _GENERATED_ID = re.compile(r"b-[0-9a-f]{16}-[0-9]+")
 
 
-def fingerprint(publication: Publication) -> int:
+def fingerprint(form: BatchShape, frames: Sequence[Buffer], size_bytes: int, batch_id: str) -> int:
     """Return 64 bits that identify a batch's content. The outbox stores them, so they must not change."""
     # The client's own ids are random, so bulk publishing need not pay for a pass over every byte.
-    is_sampled = publication.size_bytes > SAMPLED_BYTES and _GENERATED_ID.fullmatch(publication.key[-1])
-    checksum = publication.size_bytes
-    for buffer in publication.frames:
+    is_sampled = size_bytes > SAMPLED_BYTES and _GENERATED_ID.fullmatch(batch_id)
+    checksum = size_bytes
+    for buffer in frames:
         checksum = zlib.crc32(buffer[:SAMPLED_BYTES] if is_sampled else buffer, checksum)
-    return publication.form.batch_crc << 32 | checksum
+    return form.batch_crc << 32 | checksum

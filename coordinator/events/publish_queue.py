@@ -13,6 +13,7 @@ individually, ahead of newer requests.
 
 from __future__ import annotations
 
+from array import array
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from typing import Any
@@ -23,7 +24,7 @@ import orjson
 
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape
 from pubsub_cluster.language.errors import BusyError
-from pubsub_cluster.language.tenants import MARK, tenant_key, tenant_of
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_key
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD
 from pubsub_cluster.protocol.messages import Answer, Buffer
 
@@ -37,7 +38,7 @@ OWN_SHARE = 0.5  # fraction of both limits open to a publisher that is already q
 BUSY_RETRY_AFTER_S = 0.005
 
 
-class Publication(msgspec.Struct):
+class Publication(msgspec.Struct, gc=False):
     """A validated publish request that awaits its reply.
 
     Attributes
@@ -66,10 +67,9 @@ class Publication(msgspec.Struct):
         When it arrived, on the monotonic clock.
     fingerprint : int
         Of the content (`coordinator.events.fingerprint`).
+    tenant : str
     owner : str or None
         The qualified owner to whom the sender is confined. The reply has only that owner's matches.
-    owner_idx : int or None
-        That owner's number in the catalogue of the batch; None if it has never subscribed.
     """
 
     key: tuple[str, ...]
@@ -85,13 +85,8 @@ class Publication(msgspec.Struct):
     is_dry_run: bool = False
     received_s: float = 0.0
     fingerprint: int = 0
+    tenant: str = DEFAULT_TENANT
     owner: str | None = None
-    owner_idx: int | None = None
-
-    @property
-    def tenant(self) -> str:
-        """The publisher's tenant."""
-        return tenant_of(self.key[1])
 
     @property
     def buffers(self) -> Sequence[Buffer]:
@@ -117,15 +112,6 @@ class Publication(msgspec.Struct):
         return (
             alike and mine.times == others.times and self.at == other.at and not (self.alone or other.alone)
         )
-
-    @property
-    def extent(self) -> int:
-        """Size for the group limit: values for dense columns, events for rows.
-
-        An event counts as at least three values, so that a group's result fits in one page.
-        """
-        form = self.form
-        return max(form.value_count, 3 * form.event_count) if form.is_dense else form.event_count
 
 
 class PublishQueue:
@@ -159,23 +145,15 @@ class PublishQueue:
         line = self._waiting.get(publisher)
         share = 1 if line is None else OWN_SHARE
         size_bytes = self._size_bytes + publication.size_bytes
-        for what, seen, limit in (
-            ("small batches", self._count + 1, int(share * WAITING_MAX)),
-            ("bytes of small batches", size_bytes, int(share * WAITING_SIZE_BYTES_MAX)),
-        ):
-            if seen > limit:
-                raise BusyError(
-                    f"too many {what} are waiting for a worker",
-                    seen=seen,
-                    limit=limit,
-                    remedy="Retry after `retry_after_s`, or publish larger batches.",
-                    retry_after_s=BUSY_RETRY_AFTER_S,
-                )
+        if self._count + 1 > share * WAITING_MAX:
+            raise _full("small batches", self._count + 1, share * WAITING_MAX)
+        if size_bytes > share * WAITING_SIZE_BYTES_MAX:
+            raise _full("bytes of small batches", size_bytes, share * WAITING_SIZE_BYTES_MAX)
         if line is None:
             line = self._waiting[publisher] = deque()
         line.append(publication)
         self._count += 1
-        self._size_bytes += publication.size_bytes
+        self._size_bytes = size_bytes
 
     def put_back(self, group: Sequence[Publication]) -> None:
         """Requeue the members of a failed group at the front, to be retried individually."""
@@ -187,6 +165,9 @@ class PublishQueue:
 
     def take(self) -> list[Publication]:
         """Remove and return the next group; the queue must not be empty."""
+        if self._count == 1 and self._waiting:
+            self._count = self._size_bytes = 0
+            return list(self._waiting.popitem()[1])
         group = [self._returned.popleft()] if self._returned else self._next_group()
         self._count -= len(group)
         self._size_bytes -= sum([publication.size_bytes for publication in group])
@@ -216,10 +197,10 @@ class PublishQueue:
                 if not first.goes_with(publication):
                     passed.append((publisher, lines.pop(publisher)))
                     continue
-                if publication.extent > free_extent or publication.size_bytes > free_bytes:
+                if publication.form.extent > free_extent or publication.size_bytes > free_bytes:
                     break
             group.append(line.popleft())
-            free_extent -= publication.extent
+            free_extent -= publication.form.extent
             free_bytes -= publication.size_bytes
             if not line:
                 del lines[publisher]
@@ -231,9 +212,19 @@ class PublishQueue:
         return group
 
 
+def _full(what: str, seen: int, limit: float) -> BusyError:
+    return BusyError(
+        f"too many {what} are waiting for a worker",
+        seen=seen,
+        limit=int(limit),
+        remedy="Retry after `retry_after_s`, or publish larger batches.",
+        retry_after_s=BUSY_RETRY_AFTER_S,
+    )
+
+
 def tenant_fields(group: Sequence[Publication]) -> dict[str, Any]:
     """Return the header field with the events' tenants; none if all belong to the default tenant."""
-    if not any([publication.key[1].startswith(MARK) for publication in group]):
+    if not any([publication.tenant != DEFAULT_TENANT for publication in group]):
         return {}
     return {
         TENANTS_FIELD: [[tenant_key(one.tenant) for one in group], [one.form.event_count for one in group]]
@@ -246,14 +237,14 @@ def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
     if len(group) == 1:
         form = group[0].form
         return orjson.dumps(form.batch | tenants) if tenants else form.batch_json, group[0].buffers
-    ends: list[np.ndarray[Any, Any]] = [np.zeros(1, np.int64)]
-    end = 0
+    offsets = [0]
     documents: list[Buffer] = []
     for publication in group:
         mine, events = publication.buffers
-        ends.append(np.frombuffer(mine, np.int64)[1:] + end)
+        if len(mine) == 16:
+            offsets.append(offsets[-1] + len(events))
+        else:
+            offsets += (np.frombuffer(mine, np.int64)[1:] + offsets[-1]).tolist()
         documents.append(events)
-        end += len(events)
-    offsets = np.concatenate(ends)
     header = {**group[0].form.batch, "event_count": len(offsets) - 1, **tenants}
-    return orjson.dumps(header), [offsets.view(np.uint8).data, b"".join(documents)]
+    return orjson.dumps(header), [array("q", offsets).tobytes(), b"".join(documents)]

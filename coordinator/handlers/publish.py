@@ -10,35 +10,32 @@ from __future__ import annotations
 
 import math
 import time
-from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
 
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
-from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
-from pubsub_cluster.coordinator.events.batches import Answered, BatchService, OpenBatch
-from pubsub_cluster.coordinator.events.fingerprint import fingerprint
+from pubsub_cluster.coordinator.activity.ledger import Ledger
+from pubsub_cluster.coordinator.events.batches import BatchService, plan_of
+from pubsub_cluster.coordinator.events.intake import Intake
+from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
-from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
-from pubsub_cluster.language.tenants import Scope, qualified
-from pubsub_cluster.protocol.batch.recent import RecentEvents
-from pubsub_cluster.protocol.messages import Buffer, PublishRequest
-from pubsub_cluster.system.histogram import LatencyHistogram
-from pubsub_cluster.workers.messages import Sharing
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, Scope
+from pubsub_cluster.protocol.messages import PublishRequest
+from pubsub_cluster.workers.messages import OneEvent, Sharing, Source
 
+SHARED_SCAN_BYTES_MIN = 32 << 10  # below this, waiting for another shard takes longer than scanning
 SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
 
@@ -50,24 +47,21 @@ class PublishHandler:
     resources: Resources
     frontend: Frontend
     reply_cache: ReplyCache
-    refusals: RefusalLog
     batches: BatchService
     scheduler: Scheduler
     registry: Registry
     retained: RetainedService
-    delivery: Dispatcher
-    multicast: Multicast
     quotas: PublishQuotas
-    activity: ActivityRecorder
+    ledger: Ledger
     carry_out: CarryOut
-    release_chunk: Callable[[OpenBatch], None]  # of a matched batch; the tuner may sample it first
+    release_chunk: Callable[[OpenBatch, float], None]  # of a matched batch; the tuner may sample it first
     report_latency: Callable[[float, float], None]  # of a matched batch, with the current time
 
     def __post_init__(self) -> None:
-        self.latency = LatencyHistogram()
-        self.publish_queue = PublishQueue(self.resources.config.limits.batch_size_bytes_max)
+        limits = self.resources.config.limits
+        self._intake = Intake(limits, self.batches.clock)
+        self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
-        self.recent: dict[str, RecentEvents] = defaultdict(RecentEvents)  # by tenant
         self._accepted_s = self._shared_until_s = -math.inf
         self._last_publisher = ""
 
@@ -93,19 +87,14 @@ class PublishHandler:
             It is refused; nothing is kept.
         """
         reply_cache, tenant = self.reply_cache, scope.tenant
-        key = self.batches.key(request, tenant)
-        publication = self.batches.read(key, request)
-        publication.owner = qualified(tenant, scope.owner)
-        publication.fingerprint = fingerprint(publication)
+        publication = self._intake.read(request, scope, now_s)
+        key = publication.key
         # A retry gets the same reply only if all of this is the same.
         asked = publication.fingerprint, publication.answer, publication.ids, publication.owner
         known = reply_cache.begin(key, identity, request.request, asked)
-        if isinstance(known, Reply):
-            return known
-        if known is Waiting.IN_PROGRESS:
-            return None
+        if known is not None:
+            return None if known is Waiting.IN_PROGRESS else known
         try:
-            publication.received_s = now_s
             if reply_cache.was_answered(key):  # its events were delivered and retained then
                 publication.is_repeat, publication.valid_until = True, None
             self.quotas.check(tenant, publication.form.event_count, now_s)
@@ -119,17 +108,20 @@ class PublishHandler:
         except Exception:
             reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
-        self.resources.count.add("batches_accepted", 1)
+        self.ledger.accepted += 1
         self.quotas.charge(tenant, publication.form.event_count, now_s)
         self._accepted_s = now_s
         return None
 
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity; reply with an error on failure."""
-        while len(self.publish_queue) and self.batches.has_chunk and self.scheduler.has_room:
-            # Publishers with a slow batch wait for it, or they would take every chunk.
-            slow = {self.batches.open[number].group[0].key[1] for number in self.scheduler.slow_batches}
-            group = self.publish_queue.take_except(slow) if slow else self.publish_queue.take()
+        waiting, scheduler = self.publish_queue, self.scheduler
+        while waiting and self.resources.slab.free_count and scheduler.has_room:
+            if scheduler.slow_batches:  # their publishers wait for them, or they would take every chunk
+                slow = {self.batches.open[number].group[0].key[1] for number in scheduler.slow_batches}
+                group = waiting.take_except(slow)
+            else:
+                group = waiting.take()
             if not group:
                 return
             try:
@@ -141,22 +133,24 @@ class PublishHandler:
                 self._answer([(publication, reply) for publication in group])
 
     def _place(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
-        scheduler, version = self.scheduler, self.registry.version
-        catalogue = self.registry.catalogue
-        counts = catalogue.counts()
-        for publication in group:
-            if publication.owner is not None:
-                publication.owner_idx = catalogue.owner_number(publication.owner)
-        chunk_idx = self.batches.place(group)
-        generation, now_us = scheduler.current, self.batches.time_of(group)
-        moment = (counts, version, now_us)
-        batch_no, instructions = scheduler.batch_accepted(
-            moment, chunk_idx, now_s, len(group) > 1, line, self._sharing(group, now_s)
-        )
-        event_count = sum([publication.form.event_count for publication in group])
+        scheduler, batches, first = self.scheduler, self.batches, group[0]
+        catalogue, version = self.registry.catalogue, self.registry.version
+        counts, plan = catalogue.counts(), plan_of(group, catalogue)
+        source: Source
+        if len(group) == 1 and first.form.is_one_row and line is None and first.tenant == DEFAULT_TENANT:
+            source = OneEvent(first.form.format, bytes(first.buffers[1]))
+            chunk_idx, event_count, shares_scan = None, 1, False
+        else:
+            source = chunk_idx = batches.place(group)
+            event_count = sum([publication.form.event_count for publication in group])
+            is_large = sum([publication.size_bytes for publication in group]) >= SHARED_SCAN_BYTES_MIN
+            shares_scan = is_large and event_count > 1 and first.form.format != "columns"
+        now_us = batches.clock.at(first.at)
+        work = Work(source, event_count, plan, len(group) > 1, line, self._sharing(group, now_s), shares_scan)
+        batch_no, instructions = scheduler.batch_accepted((counts, version, now_us), work, now_s)
         reader = self.resources.catalogue_reader
-        self.batches.open[batch_no] = OpenBatch(
-            group, event_count, generation, version, counts, now_us, chunk_idx, reader
+        batches.open[batch_no] = OpenBatch(
+            group, event_count, scheduler.current, version, counts, now_us, chunk_idx, reader
         )
         if self.retained.active:
             self.retained.placed(batch_no, group)
@@ -172,53 +166,41 @@ class PublishHandler:
             return Sharing.BATCH
         return Sharing.CLUSTER if now_s < self._shared_until_s else Sharing.NOBODY
 
-    def done(self, batch_no: int) -> None:
-        """Finish a fully matched batch: merge, notify, reply, then release or sample its chunk."""
-        batch, answered = self.batches.done(batch_no)
+    def done(self, batch_no: int, result: bytes) -> None:
+        """Finish a matched batch: notify, reply, then release or sample its chunk."""
+        batch = self.batches.open.pop(batch_no)
+        batch.result = result
+        answered = self.batches.answer(batch)
+        now_s = self._answer(answered)
         if batch.group[0].is_dry_run:
             self.retained.closed(batch_no)
-            self.resources.slab.release(batch.chunk_idx)
-            self._answer(answered)
+            self.batches.release(batch)
             return
-        count = self.resources.count
-        count.add("events_matched", batch.event_count - len(batch.refused))
-        count.add("matches", batch.match_count)
-        if batch.refused:
-            count.add("events_refused", len(batch.refused))
-            for error in batch.refused.values():
-                self.refusals.add("events", error["code"], error["condition"])
-        self.multicast.flush()
-        delivery = self.delivery
-        if delivery.sent or delivery.dropped:
-            count.set("notifications_sent", delivery.sent)
-            count.set("notifications_dropped", delivery.dropped)
-        self._answer(answered)
-        now_s = time.monotonic()
         self.report_latency(now_s - batch.group[0].received_s, now_s)
         if self.retained.active:
             good = [publication for publication, reply in answered if reply.error is None]
             self.retained.done(batch_no, (batch.version, batch.now_us), good)
-        for publication, reply in answered:
-            if reply.error is None and (recent := self.recent[publication.tenant]).is_due:
-                recent.add(publication.form.batch, publication.buffers, len(self.recent))
-        self.activity.add(batch, answered)
-        self.release_chunk(batch)
+        self.ledger.add(batch, answered, now_s)
+        self.release_chunk(batch, now_s)
 
     def refused(self, batch_no: int, error: PubSubError) -> None:
         """Send the publisher an error, and save the batch if it is poison."""
+        (publication,) = self._close(batch_no)  # a group is divided, never refused
         if isinstance(error, PoisonBatchError):
-            save_poison_batch(self.resources, self.batches, batch_no)
-        batch = self.batches.close(batch_no)
-        self.retained.closed(batch_no)
-        self.resources.slab.release(batch.chunk_idx)
-        self._answer([(publication, Reply({}, error=error)) for publication in batch.group])
+            save_poison_batch(self.resources, batch_no, publication)
+        if publication.owner is not None and error.fields.get("limit_name") == "matches_per_batch_max":
+            error.seen = None  # it counts other owners' matches
+        self._answer([(publication, Reply({}, error=error))])
 
     def divided(self, batch_no: int) -> None:
         """Retry the members of a failed group individually."""
-        batch = self.batches.close(batch_no)
+        self.publish_queue.put_back(self._close(batch_no))
+
+    def _close(self, batch_no: int) -> list[Publication]:
+        batch = self.batches.open.pop(batch_no)
         self.retained.closed(batch_no)
-        self.resources.slab.release(batch.chunk_idx)
-        self.publish_queue.put_back(batch.group)
+        self.batches.release(batch)
+        return batch.group
 
     def kept(self, record: int, error: StoreError | None) -> None:
         """Send the reply that was waiting for an outbox commit."""
@@ -228,24 +210,21 @@ class PublishHandler:
         reply = msgspec.structs.replace(reply, waits_for=0) if error is None else Reply({}, error=error)
         self._answer([(publication, reply)])
 
-    def _answer(self, answered: Answered) -> None:
-        reply_cache, count = self.reply_cache, self.resources.count
-        answers: list[tuple[bytes, list[Buffer]]] = []
-        refused_count = held_count = 0
-        now_s = time.monotonic()
+    def _answer(self, answered: Answered) -> float:
+        """Cache and send the replies that wait for no commit; return the time."""
+        ledger, now_s = self.ledger, time.monotonic()
+        answers: list[tuple[bytes, str, Reply]] = []
         for publication, reply in answered:
             if reply.waits_for:
                 self._awaiting_commit[reply.waits_for] = publication, reply
-                held_count += 1
                 continue
+            keep = True
             if reply.error is not None:
-                refused_count += 1
-                self.refusals.add("batches", reply.error.code, reply.error.condition)
-            self.latency.add(now_s - publication.received_s)
-            keep = not isinstance(reply.error, BusyError | StoreError)
-            identity, request = reply_cache.finish(publication.key, reply, keep)
-            answers.append((identity, reply.frames(request)))
-        count.add("batches_answered", len(answered) - refused_count - held_count)
-        if refused_count:
-            count.add("batches_refused", refused_count)
+                ledger.refused += 1
+                ledger.refusals.add("batches", reply.error.code, reply.error.condition)
+                keep = not isinstance(reply.error, BusyError | StoreError)
+            ledger.latencies_s.append(now_s - publication.received_s)
+            identity, request = self.reply_cache.finish(publication.key, reply, keep)
+            answers.append((identity, request, reply))
         self.frontend.send_all(answers)
+        return now_s

@@ -2,7 +2,6 @@
 
 Counters are indexed by handle, which is stable across updates and epochs, modulo `COUNTED_MAX`. A
 subscription is no longer counted once that many newer ones have been created. Only touched pages use memory.
-Updates are buffered to amortise NumPy's per-call overhead.
 """
 
 from __future__ import annotations
@@ -15,7 +14,6 @@ import numpy as np
 import numpy.typing as npt
 
 COUNTED_MAX = 1 << 25
-FOLDED_MATCHES = 1 << 12
 LOOKED_AT = 1 << 16  # counters scanned per block
 
 
@@ -36,37 +34,15 @@ class MatchCounters:
         self._counts = _untouched(counted_max, np.uint64)
         self._last_s = _untouched(counted_max, np.uint32)
         self._end = next_handle()  # slots are valid for smaller handles
-        self._waiting: list[npt.NDArray[np.uint64]] = []
-        self._waiting_count = 0
-        self._now_s = 0
         self._is_used = False
 
-    def add(self, handles: npt.NDArray[np.uint64], now_us: int) -> None:
-        """Count matches.
-
-        Parameters
-        ----------
-        handles : uint64[matches]
-            Must not be modified afterwards.
-        now_us : int
-            When the events were accepted, microseconds since the epoch.
-        """
-        self._waiting.append(handles)
-        self._waiting_count += len(handles)
-        self._now_s = now_us // 1_000_000
-        if self._waiting_count >= FOLDED_MATCHES or len(self._waiting) >= FOLDED_MATCHES:
-            self.fold()
-
-    def fold(self) -> None:
-        """Apply the buffered updates."""
+    def add(self, handles: npt.NDArray[np.uint64], second: int) -> None:
+        """Count the matches of events that were accepted in a second since the epoch."""
         self._make_room()
-        if not self._waiting:
-            return
-        handles = self._waiting[0] if len(self._waiting) == 1 else np.concatenate(self._waiting)
-        self._waiting, self._waiting_count, self._is_used = [], 0, True
+        self._is_used = True
         places, _ = self._places(handles)
         np.add.at(self._counts, places, np.uint64(1))
-        self._last_s[places] = self._now_s
+        self._last_s[places] = second
 
     def of(self, handles: npt.NDArray[np.uint64]) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:
         """Return the matches of subscriptions, and when they matched last.
@@ -77,7 +53,7 @@ class MatchCounters:
         int64[n]
             Seconds since the epoch; 0 where there was no match.
         """
-        self.fold()
+        self._make_room()
         places, counted = self._places(handles)
         counts, last_s = np.zeros(len(handles), np.uint64), np.zeros(len(handles), np.int64)
         counts[counted], last_s[counted] = self._counts[places], self._last_s[places]
@@ -85,7 +61,7 @@ class MatchCounters:
 
     def most(self, count: int) -> npt.NDArray[np.uint64]:
         """Return the top `count` handles by matches."""
-        self.fold()
+        self._make_room()
         places, least = np.zeros(0, np.int64), np.uint64(0)
         for first in range(0, min(self._end, self._counted_max), LOOKED_AT):
             more = np.flatnonzero(self._counts[first : first + LOOKED_AT] > least)

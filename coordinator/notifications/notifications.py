@@ -4,13 +4,30 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
-from pubsub_cluster.coordinator.notifications.shard_merge import Merged
 from pubsub_cluster.shm.catalogue import CatalogueReader
+
+
+class Merged(NamedTuple):
+    """The matches of all shards for some events, in CSR form.
+
+    Attributes
+    ----------
+    offsets : int64[event_count + 1]
+    handles : uint64[match_count]
+        Ordered within each event, without repeats.
+    rows : int32[match_count]
+        Catalogue row of each match.
+    """
+
+    offsets: npt.NDArray[np.int64]
+    handles: npt.NDArray[np.uint64]
+    rows: npt.NDArray[np.int32]
 
 
 @dataclass(frozen=True, eq=False)

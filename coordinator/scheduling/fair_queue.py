@@ -33,6 +33,10 @@ class FairQueue:
         """Add a batch to a line."""
         self._lines.setdefault(line, deque()).append(batch_no)
 
+    def append_urgent(self, batch_no: int) -> None:
+        """Add a batch ahead of all lines."""
+        self._returned.append(batch_no)
+
     def put_back(self, batch_nos: Sequence[int]) -> None:
         """Requeue batches at the front, oldest first."""
         self._returned.extendleft(reversed(batch_nos))

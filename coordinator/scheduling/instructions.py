@@ -45,17 +45,11 @@ class Resized(msgspec.Struct, frozen=True, gc=False):
     replicas: int
 
 
-class DiscardPages(msgspec.Struct, frozen=True, gc=False):
-    """Discard a shard's partial results because its task restarts."""
-
-    batch_no: int
-    shard_idx: int
-
-
 class BatchDone(msgspec.Struct, frozen=True, gc=False):
-    """Every shard has answered: merge, reply, release the chunk."""
+    """The batch has its result: reply and release the chunk."""
 
     batch_no: int
+    result: bytes
 
 
 class BatchRefused(msgspec.Struct, frozen=True, gc=False):
@@ -89,7 +83,6 @@ Instruction: TypeAlias = (
     | KillWorker
     | WorkerGone
     | Resized
-    | DiscardPages
     | BatchDone
     | BatchRefused
     | BatchDivided

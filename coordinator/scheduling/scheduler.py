@@ -6,6 +6,8 @@ explore any interleaving. The invariants:
 - A batch is bound at acceptance to a generation, catalogue counts and a worker pool, and has one task per
   shard. A task runs on any ready worker of its shard that has the generation mapped and a free result slot.
   Waiting tasks are served round-robin by publisher.
+- With several shards, one is the batch's *leader*. If the scan is shared, the others start when the leader
+  has made it. One more task on the leader's shard merges their results.
 - A dead worker's tasks are requeued. The task it recorded in shared memory is the suspect, and a batch
   suspected in two deaths on one shard is refused as poison.
 - A slow task is *parked*: it stays with its worker but gives up its result slot until it is ready.
@@ -18,6 +20,8 @@ explore any interleaving. The invariants:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from pubsub_cluster.coordinator.config import DOUBLINGS_MAX, TASKS_PER_WORKER_MAX
@@ -26,7 +30,6 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
     BatchRefused,
-    DiscardPages,
     Instruction,
     KillWorker,
     Resized,
@@ -34,7 +37,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     SpawnWorker,
     WorkerGone,
 )
-from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, PoolManager, TaskAttempt, Worker
+from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, PoolManager, TaskAttempt, Work, Worker
 from pubsub_cluster.language.errors import PoisonBatchError, PubSubError
 from pubsub_cluster.workers import messages as wire
 
@@ -129,10 +132,9 @@ class Scheduler(Generations):
         for run in runs:
             batch = self.batches[run.batch_no]
             batch.running.discard(worker.shard_idx)
-            out.append(DiscardPages(batch.batch_no, worker.shard_idx))
             kills = batch.kills.get(worker.shard_idx, 0) + (run.task_id == at_task)
             batch.kills[worker.shard_idx] = kills
-            if kills >= (1 if batch.is_group else KILLS_PER_TASK_MAX) and batch.error is None:
+            if kills >= (1 if batch.work.is_group else KILLS_PER_TASK_MAX) and batch.error is None:
                 batch.error = PoisonBatchError(
                     "a worker died twice while matching this batch",
                     seen=kills,
@@ -279,30 +281,37 @@ class Scheduler(Generations):
     # ---- batches -------------------------------------------------------------------------------
 
     def batch_accepted(
-        self,
-        moment: tuple[wire.Counts, int, int],
-        chunk_idx: int,
-        now_s: float,
-        is_group: bool = False,
-        line: str | None = None,
-        sharing: wire.Sharing = wire.Sharing.NOBODY,
+        self, moment: tuple[wire.Counts, int, int], work: Work, now_s: float
     ) -> tuple[int, list[Instruction]]:
-        """Queue a batch bound to `moment` (counts, version, time); return its number and instructions.
-
-        `line` is the round-robin queue key: the publisher, or None for a batch from `PublishQueue`.
-        """
+        """Queue a batch bound to `moment` (counts, version, time); return its number and instructions."""
         batch_no = self._next_batch_no
         self._next_batch_no += 1
         pool = self.pool_manager.pool
-        shards = set(range(pool.shards))
-        self.batches[batch_no] = Batch(
-            batch_no, pool, self.current, moment, chunk_idx, shards, is_group, sharing
-        )
+        self.batches[batch_no] = batch = Batch(batch_no, pool, self.current, moment, work)
         self.generations[self.current].bound_batches += 1
         pool.bound_batches += 1
-        for queue in pool.queues:
-            queue.append(line, batch_no)
+        shards: Iterable[int] = range(pool.shards)
+        if work.shares_scan and pool.shards > 1:
+            batch.scan, shards = wire.Scan.WRITE, [batch.leader]
+        for shard_idx in shards:
+            batch.waiting.add(shard_idx)
+            pool.queues[shard_idx].append(work.line, batch_no)
         return batch_no, self._schedule(now_s)
+
+    def task_scanned(self, worker_idx: int, task_id: int, is_shared: bool, now_s: float) -> list[Instruction]:
+        """The leader has scanned its batch."""
+        if (run := self.run_of(worker_idx, task_id)) is not None:
+            self._start_followers(self.batches[run.batch_no], is_shared)
+        return self._schedule(now_s)
+
+    def _start_followers(self, batch: Batch, is_shared: bool) -> None:
+        if batch.scan is not wire.Scan.WRITE:
+            return
+        batch.scan = wire.Scan.READ if is_shared else wire.Scan.OWN
+        for shard_idx, queue in enumerate(batch.pool.queues):
+            if shard_idx != batch.leader:
+                batch.waiting.add(shard_idx)
+                queue.append(batch.work.line, batch.batch_no)
 
     @property
     def has_room(self) -> bool:
@@ -320,24 +329,23 @@ class Scheduler(Generations):
         """Return the worker's attempt with this id, or None when it is stale."""
         return self.workers[worker_idx].running.get(task_id)
 
-    def page_read(self, worker_idx: int, task_id: int, more: bool, now_s: float) -> list[Instruction]:
-        """A page of the task was read from its slot; `more` follow."""
-        worker = self.workers[worker_idx]
-        worker.heard_at_s = now_s
-        run = self.run_of(worker_idx, task_id)
-        if run is None:
-            return []
-        if more:
-            return [SendWorker(worker_idx, wire.Continue(task_id))]
-        self._end_run(worker, run)
-        return self._finish_if_over(run.batch_no) + self._schedule(now_s)
-
-    def page_refused(
-        self, worker_idx: int, task_id: int, error: PubSubError, now_s: float
+    def page_read(
+        self, worker_idx: int, run: TaskAttempt, page: bytes, more: bool, now_s: float
     ) -> list[Instruction]:
-        """Refuse the batch and have the worker discard its result."""
-        forget: list[Instruction] = [SendWorker(worker_idx, wire.Forget(task_id))]
-        return forget + self.task_failed(worker_idx, task_id, error, now_s)
+        """A page of an attempt from `run_of` was read from its slot; `more` follow."""
+        worker, batch = self.workers[worker_idx], self.batches[run.batch_no]
+        worker.heard_at_s = now_s
+        run.pages.append(page)
+        if more:
+            return [SendWorker(worker_idx, wire.Continue(run.task_id))]
+        self._end_run(worker, run)
+        batch.results.append(b"".join(run.pages))
+        if batch.pool.shards > 1:
+            self._start_followers(batch, False)
+            if len(batch.results) == batch.pool.shards:
+                batch.waiting.add(batch.leader)
+                batch.pool.queues[batch.leader].append_urgent(batch.batch_no)
+        return self._finish_if_over(run.batch_no) + self._schedule(now_s)
 
     def task_failed(
         self, worker_idx: int, task_id: int, error: PubSubError, now_s: float
@@ -358,6 +366,7 @@ class Scheduler(Generations):
         if (run := self.run_of(worker_idx, task_id)) is not None:
             self.workers[worker_idx].free_slots.append(run.slot_idx)
             self.slow_batches.add(run.batch_no)
+            self._start_followers(self.batches[run.batch_no], False)
         return self._schedule(now_s)
 
     def task_ready(self, worker_idx: int, task_id: int, now_s: float) -> list[Instruction]:
@@ -397,7 +406,7 @@ class Scheduler(Generations):
         self.slow_batches.discard(batch_no)
         self.generations[batch.generation].bound_batches -= 1
         batch.pool.bound_batches -= 1
-        return [_verdict(batch), *self._retire()]
+        return [_verdict(batch)] if batch.generation == self.current else [_verdict(batch), *self._retire()]
 
     def _schedule(self, now_s: float) -> list[Instruction]:
         out = self._resume() if self._resuming else []
@@ -424,13 +433,19 @@ class Scheduler(Generations):
 
 
 def _task(worker: Worker, run: TaskAttempt, batch: Batch) -> SendWorker:
+    work, shards = batch.work, batch.pool.shards
+    source, plan, scan = work.source, work.plan, batch.scan
+    if len(batch.results) == shards:
+        source, scan = wire.ShardResults(work.event_count, batch.results), wire.Scan.OWN
+    elif shards > 1:
+        plan = b""
     task = wire.Task(
-        run.task_id, batch.generation, *batch.moment, batch.chunk_idx, run.slot_idx, batch.sharing
+        run.task_id, batch.generation, *batch.moment, source, run.slot_idx, work.sharing, plan, scan
     )
     return SendWorker(worker.worker_idx, task)
 
 
 def _verdict(batch: Batch) -> Instruction:
     if batch.error is None:
-        return BatchDone(batch.batch_no)
-    return BatchDivided(batch.batch_no) if batch.is_group else BatchRefused(batch.batch_no, batch.error)
+        return BatchDone(batch.batch_no, batch.results[-1])
+    return BatchDivided(batch.batch_no) if batch.work.is_group else BatchRefused(batch.batch_no, batch.error)

@@ -14,7 +14,7 @@ import msgspec
 
 from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
 from pubsub_cluster.language.errors import BusyError, PubSubError
-from pubsub_cluster.workers.messages import Counts, Sharing
+from pubsub_cluster.workers.messages import Counts, Scan, Sharing, Source
 
 HISTORY_LENGTH = 64
 LEAVING_RETRY_AFTER_S = 0.1
@@ -26,6 +26,7 @@ class TaskAttempt(msgspec.Struct):
     task_id: int
     batch_no: int
     slot_idx: int
+    pages: list[bytes] = []  # read so far
 
 
 @dataclass(slots=True, eq=False)
@@ -218,6 +219,30 @@ class PoolManager:
         self.pools = [pool for pool in self.pools if id(pool) in left]
 
 
+class Work(msgspec.Struct, frozen=True, gc=False):
+    """What the workers are to do for a batch.
+
+    Attributes
+    ----------
+    plan : bytes
+        The replies to write (`shm.buffers.results`).
+    is_group : bool
+        It has several publications, which are retried one by one if it fails.
+    line : str or None
+        The round-robin queue key: the publisher, or None for a batch from `PublishQueue`.
+    shares_scan : bool
+        One shard should scan it for all.
+    """
+
+    source: Source
+    event_count: int = 0
+    plan: bytes = b""
+    is_group: bool = False
+    line: str | None = None
+    sharing: Sharing = Sharing.NOBODY
+    shares_scan: bool = False
+
+
 class Batch(msgspec.Struct):
     """An accepted batch: what it is bound to and which shards still owe an answer."""
 
@@ -225,10 +250,15 @@ class Batch(msgspec.Struct):
     pool: WorkerPool
     generation: int
     moment: tuple[Counts, int, int]  # catalogue counts, version and timestamp
-    chunk_idx: int
-    waiting: set[int]
-    is_group: bool = False
-    sharing: Sharing = Sharing.NOBODY
+    work: Work
+    scan: Scan = Scan.OWN  # for its next task
+    waiting: set[int] = set()
     running: set[int] = set()
+    results: list[bytes] = []  # of each shard, then the merged one
     kills: dict[int, int] = {}  # by shard
     error: PubSubError | None = None
+
+    @property
+    def leader(self) -> int:
+        """The shard that scans and merges. Large batches take turns; small ones keep their order instead."""
+        return 0 if self.work.line is None else self.batch_no % self.pool.shards

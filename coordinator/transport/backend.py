@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Iterator
-from typing import NamedTuple, Protocol
+from collections.abc import Container, Iterator
+from typing import Protocol
 
 import zmq
 
-from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, readable
+from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, readable, receive
 from pubsub_cluster.system.child_process import Child
 from pubsub_cluster.system.cpus import CpuClaims
 from pubsub_cluster.system.entry_points import (
@@ -49,13 +49,6 @@ class ChildHandler(Protocol):
     def died(self) -> None: ...
 
 
-class ChildMessage(NamedTuple):
-    """A message of a live child; `child` is a worker index, or None for the tuner."""
-
-    child: int | None
-    body: bytes
-
-
 class Backend:
     """Manages child processes, keyed by worker index, `TUNER`, `RETAINER` or `COMPILER`.
 
@@ -70,15 +63,16 @@ class Backend:
         self._endpoint = endpoint
         self._cpus = CpuClaims(cpus)
         self._context = zmq.Context()
-        self._socket: zmq.Socket[bytes] = self._context.socket(zmq.ROUTER)
-        self._socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
-        self._socket.setsockopt(zmq.LINGER, 0)
-        self._socket.bind(endpoint)
+        self.socket: zmq.Socket[bytes] = self._context.socket(zmq.ROUTER)
+        self.socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
+        self.socket.setsockopt(zmq.LINGER, 0)
+        self.socket.bind(endpoint)
         self._poller = zmq.Poller()
-        self._poller.register(self._socket, zmq.POLLIN)
+        self._poller.register(self.socket, zmq.POLLIN)
         self._watched: set[zmq.Socket[bytes] | int] = set()
         self._children: dict[int | None, Child] = {}
         self._child_of: dict[bytes, int | None] = {}  # by the identity on the socket
+        self._identities: dict[int | None, bytes] = {}
         self._due: dict[int | None, float] = {}
         self._low_priority: set[int | None] = set()  # workers to start at low priority
         self._places: dict[int | None, int] = {}
@@ -125,7 +119,8 @@ class Backend:
             extra = event("process_started", child=_name(child), child_pid=started.pid)
             log.info("started %s (pid %d)", _name(child), started.pid, extra=extra)
             self._children[child] = started
-            self._child_of[_identity(child, started)] = child
+            self._identities[child] = _identity(child, started)
+            self._child_of[self._identities[child]] = child
             self._poller.register(started.exit_fd, zmq.POLLIN)
             if is_worker and child is not None:
                 yield child
@@ -152,12 +147,12 @@ class Backend:
         """Return the pids of all running children by their names."""
         return {_name(child): process.pid for child, process in self._children.items()}
 
-    def ended(self, ready: set[object]) -> list[int | None]:
+    def ended(self, ready: Container[object]) -> list[int | None]:
         """Collect children whose `exit_fd` is among `ready`; return them."""
         found = [child for child, process in self._children.items() if process.exit_fd in ready]
         for child in found:
             process = self._children.pop(child)
-            del self._child_of[_identity(child, process)]
+            del self._child_of[self._identities.pop(child)]
             self._poller.unregister(process.exit_fd)
             status = process.reap()
             level = logging.WARNING if status else logging.INFO
@@ -169,35 +164,37 @@ class Backend:
 
     # ---- messages ------------------------------------------------------------------------------
 
-    def poll(self, others: list[zmq.Socket[bytes] | int], timeout_ms: int, now_s: float) -> set[object]:
-        """Wait for any socket or file descriptor, or a child that is due; return what is ready."""
+    def watch(self, others: list[zmq.Socket[bytes] | int]) -> None:
+        """Add sockets or file descriptors to those that `poll` waits for."""
         for other in others:
             if other not in self._watched:
                 self._watched.add(other)
                 self._poller.register(other, zmq.POLLIN)
+
+    def poll(self, timeout_ms: int, now_s: float) -> dict[object, int]:
+        """Wait for a child, for anything watched, or until a child is due; return what is ready."""
         for at_s in self._due.values():
             timeout_ms = max(0, min(timeout_ms, int((at_s - now_s) * 1_000)))
-        return {source for source, _ in self._poller.poll(timeout_ms)}
+        return dict(self._poller.poll(timeout_ms))
 
     def unwatch(self, sockets: list[zmq.Socket[bytes]]) -> None:
-        """Stop polling sockets until they are passed to `poll` again, so that they can be closed."""
+        """Stop polling sockets until they are passed to `watch` again, so that they can be closed."""
         for socket in self._watched.intersection(sockets):
             self._watched.remove(socket)
             self._poller.unregister(socket)
 
-    def receive(self) -> Iterator[ChildMessage]:
-        """Yield up to `MESSAGES_PER_TURN` messages from live children."""
+    def receive(self) -> Iterator[tuple[int | None, bytes]]:
+        """Yield up to `MESSAGES_PER_TURN` messages with their live senders, once `socket` is ready."""
         for _ in range(MESSAGES_PER_TURN):
-            if not readable(self._socket):
+            identity, frames, _ = receive(self.socket)
+            if identity in self._child_of and len(frames) == 1:
+                child = self._child_of[identity]
+                if child in self._handlers:
+                    self._handlers[child].heard(bytes(frames[0]))
+                else:
+                    yield child, bytes(frames[0])
+            if not readable(self.socket):
                 return
-            identity, *frames = self._socket.recv_multipart(LAST)
-            if identity not in self._child_of or len(frames) != 1:
-                continue
-            child = self._child_of[identity]
-            if child in self._handlers:
-                self._handlers[child].heard(frames[0])
-            else:
-                yield ChildMessage(child, frames[0])
 
     def send_worker(self, worker_idx: int, message: worker_wire.ToWorker) -> None:
         """Send to a worker; one that is gone is about to be reported dead."""
@@ -222,18 +219,17 @@ class Backend:
             process.end()
         self._children.clear()
         self._cpus.keep_only(set())
-        self._socket.close(linger=0)
+        self.socket.close(linger=0)
         self._context.term()
 
     @fault_point("child.send")
     def send(self, child: int | None, body: bytes) -> None:
         """Send to a child; if it is gone that is about to be reported."""
-        process = self._children.get(child)
-        if process is None:
+        if child not in self._children:
             return
         try:
-            self._socket.send(_identity(child, process), NOT_LAST)
-            self._socket.send(body, LAST)
+            self.socket.send(self._identities[child], NOT_LAST)
+            self.socket.send(body, LAST)
         except zmq.ZMQError as error:
             # Not connected yet, or just died; a hello or an exit will follow.
             if error.errno not in (errno.EHOSTUNREACH, errno.EAGAIN):

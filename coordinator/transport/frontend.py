@@ -10,6 +10,8 @@ import errno
 import time
 from collections.abc import Callable, Iterator, Sequence
 
+import msgspec
+import orjson
 import zmq
 
 from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
@@ -22,6 +24,7 @@ from pubsub_cluster.coordinator.transport.peers import (
     split_identity,
     take_local_credential,
 )
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.coordinator.transport.send_backlog import SendBacklog
 from pubsub_cluster.coordinator.transport.sockets import (
     COPIED_SIZE_BYTES_MAX,
@@ -37,6 +40,8 @@ from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import (
     FRAME_SLACK_BYTES,
+    MAGIC,
+    REPLY_FRAME_SIZE_BYTES_MAX,
     Buffer,
     Message,
     Op,
@@ -46,10 +51,8 @@ from pubsub_cluster.protocol.messages import (
     parse_publish,
 )
 from pubsub_cluster.protocol.multipart import (
-    REPLIES,
     REPLIES_SIZE_BYTES_MAX,
     REQUESTS_SIZE_BYTES_MAX,
-    multipart_frames,
     parse_requests,
 )
 from pubsub_cluster.system.fault_points import fault_point
@@ -59,6 +62,22 @@ RECEIVE_QUEUE_MESSAGES_MAX = 32  # per connection; ZeroMQ counts messages, and e
 MESSAGES_PER_TURN = 256
 TURN_S = 0.002  # bounds receive time per iteration, so that worker results are not delayed
 MULTIPART_PEERS_MAX = 4_096
+
+
+class _Replies(msgspec.Struct):
+    """A multipart message (`protocol.multipart`) of replies whose buffers are packed already."""
+
+    headers: list[Buffer]
+    sizes: list[tuple[int, ...]]
+    bodies: list[Buffer]
+    size_bytes: int
+
+    def frames(self) -> list[Buffer]:
+        header = b'{"op":"replies","sizes":%b,"replies":[%b]}' % (
+            orjson.dumps(self.sizes),
+            b",".join(self.headers),
+        )
+        return [MAGIC, header, self.bodies[0] if len(self.bodies) == 1 else b"".join(self.bodies)]
 
 
 class Frontend:
@@ -124,7 +143,7 @@ class Frontend:
         for _ in range(MESSAGES_PER_TURN):
             route, frames, last = receive(socket)
             if socket is self.socket:
-                credential = take_local_credential(frames)
+                credential = LOCAL if frames and frames[0] == MAGIC else take_local_credential(frames)
             else:
                 credential = OPEN_TCP if self._keys is None else KEY + str(last["User-Id"]).encode()
             identity = identity_of(credential, route)
@@ -148,23 +167,30 @@ class Frontend:
         if on:
             self._multipart_peers.add(identity)
 
-    def send_all(self, answers: Sequence[tuple[bytes, list[Buffer]]]) -> None:
-        """Send replies, combining small ones for connections that accept multipart replies."""
-        if len(answers) == 1:
-            self.send(*answers[0])
-            return
-        shared: dict[bytes, list[list[Buffer]]] = {}
-        free_bytes: dict[bytes, int] = {}
-        for identity, frames in answers:
-            if identity in self._multipart_peers:
-                size_bytes = sum(map(len, frames))
-                if size_bytes <= free_bytes.get(identity, REPLIES_SIZE_BYTES_MAX):
-                    free_bytes[identity] = free_bytes.get(identity, REPLIES_SIZE_BYTES_MAX) - size_bytes
-                    shared.setdefault(identity, []).append(frames)
-                    continue
-            self.send(identity, frames)
-        for identity, several in shared.items():
-            self.send(identity, multipart_frames(REPLIES, several) if len(several) > 1 else several[0])
+    def send_all(self, answers: Sequence[tuple[bytes, str, Reply]]) -> None:
+        """Send the replies to publish requests, each given with its connection and request id.
+
+        Where the connection accepts that, buffers stay packed and small replies share a message.
+        """
+        messages: dict[bytes, _Replies] = {}
+        for identity, request, reply in answers:
+            body = reply.buffers[0] if reply.members else b""
+            if identity not in self._multipart_peers or len(body) > REPLY_FRAME_SIZE_BYTES_MAX:
+                self.send(identity, reply.frames(request))
+                continue
+            header, message = reply.header(request), messages.get(identity)
+            size_bytes = len(header) + len(body)
+            if message is not None and message.size_bytes + size_bytes <= REPLIES_SIZE_BYTES_MAX:
+                message.headers.append(header)
+                message.sizes.append(reply.sizes)
+                message.bodies.append(body)
+                message.size_bytes += size_bytes
+                continue
+            if message is not None:
+                self.send(identity, message.frames())
+            messages[identity] = _Replies([header], [reply.sizes], [body], size_bytes)
+        for identity, message in messages.items():
+            self.send(identity, message.frames())
 
     def offer(self, identity: bytes, frames: Sequence[Buffer]) -> bool:
         """Send a notification unless the peer's queue is full; return whether it was sent.

@@ -16,8 +16,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.language.errors import ClusterError, ProtocolError, PubSubError
-from pubsub_cluster.language.limits import check_limit
-from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, error_frames, reply_frames
+from pubsub_cluster.protocol.messages import MAGIC, Buffer, error_frames, reply_frames, unpacked
 
 Key: TypeAlias = tuple[str, ...]
 REPLIES_MAX = 4_096
@@ -42,6 +41,10 @@ class Reply(msgspec.Struct, frozen=True):
         `encoded` is compressed.
     waits_for : int
         Record for durable receivers that must be durable first; 0: none.
+    members : bytes
+        Instead of `fields`, the JSON of the header's members. `buffers` then is one frame, in which buffers
+        of `sizes` are packed.
+    sizes : tuple of int
     """
 
     fields: Mapping[str, Any]
@@ -50,11 +53,21 @@ class Reply(msgspec.Struct, frozen=True):
     encoded: Mapping[str, bytes] | None = None
     is_packed: bool = False
     waits_for: int = 0
+    members: bytes = b""
+    sizes: tuple[int, ...] = ()
+
+    def header(self, request: str) -> Buffer:
+        """Return the header frame that answers `request`."""
+        if not self.members:
+            return self.frames(request)[1]
+        return b'{"op":"reply","request":%b,"ok":true,%b}' % (orjson.dumps(request), self.members)
 
     def frames(self, request: str) -> list[Buffer]:
         """Return the frames that answer `request`."""
         if self.error is not None:
             return error_frames(request, self.error)
+        if self.members:
+            return [MAGIC, self.header(request), *unpacked(self.buffers, list(self.sizes))]
         if self.encoded is None:
             return reply_frames(request, self.fields, self.buffers)
         unpack = zlib.decompress if self.is_packed else bytes
@@ -75,6 +88,8 @@ class Reply(msgspec.Struct, frozen=True):
     @property
     def size_bytes(self) -> int:
         """Memory footprint: estimated for `fields`, exact for the rest."""
+        if self.members:
+            return HEADER_SIZE_BYTES_GUESS + len(self.members) + len(self.buffers[0])
         size_bytes = HEADER_SIZE_BYTES_GUESS + sum(map(len, self.buffers))
         for value in self.fields.values():
             if type(value) is list or type(value) is dict:
@@ -82,11 +97,6 @@ class Reply(msgspec.Struct, frozen=True):
         if self.encoded is not None:
             size_bytes += sum(map(len, self.encoded.values()))
         return size_bytes
-
-
-def check_reply_size(size_bytes: int, remedy: str) -> None:
-    """Raise `LimitError` for a frame that no client would accept."""
-    check_limit("reply_size_bytes_max", size_bytes, REPLY_FRAME_SIZE_BYTES_MAX, "bytes in the reply", remedy)
 
 
 def defect(condition: str, error: Exception) -> Reply:
@@ -169,7 +179,8 @@ class ReplyCache:
         if not keep:
             del self._fingerprints[key]
             return asker
-        reply = reply.packed()
+        if reply.encoded is not None:
+            reply = reply.packed()
         if (size_bytes := reply.size_bytes) > REPLY_KEPT_SIZE_BYTES_MAX:
             reply, size_bytes = _TOO_LARGE, _TOO_LARGE.size_bytes
         self._replies[key] = reply

@@ -18,8 +18,9 @@ from pubsub_cluster.protocol.tcp import configure_tcp
 NOT_LAST = int(zmq.NOBLOCK) | int(zmq.SNDMORE)
 LAST = int(zmq.NOBLOCK)
 READABLE = int(zmq.POLLIN)
-COPIED_SIZE_BYTES_MAX = 1 << 17
-"""Below this size, copying is cheaper than zero-copy."""
+COPIED_SIZE_BYTES_MAX = 1 << 19
+"""Smaller frames are copied to be sent: zero-copy has to wake another thread on completion."""
+VIEWED_SIZE_BYTES_MIN = 1 << 16
 
 
 def bind(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> None:
@@ -67,5 +68,5 @@ def receive(socket: zmq.Socket[bytes]) -> tuple[bytes, list[Buffer], zmq.Frame]:
     frames: list[Buffer] = []
     while frame.more:
         frame = socket.recv(LAST, copy=False)
-        frames.append(frame.bytes if len(frame) < COPIED_SIZE_BYTES_MAX else frame.buffer)
+        frames.append(frame.bytes if len(frame) < VIEWED_SIZE_BYTES_MIN else frame.buffer)
     return identity, frames, frame

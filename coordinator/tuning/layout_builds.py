@@ -12,7 +12,8 @@ from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
 from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupingInput, GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
-from pubsub_cluster.coordinator.events.batches import OpenBatch
+from pubsub_cluster.coordinator.events.open_batch import OpenBatch
+from pubsub_cluster.coordinator.events.publish_queue import joined
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
@@ -53,14 +54,16 @@ class LayoutBuildService:
             self.registry, self.scheduler, self._moved, self._failed, self.is_publishing
         )
 
-    def sample_or_release(self, batch: OpenBatch) -> None:
+    def sample_or_release(self, batch: OpenBatch, now_s: float) -> None:
         """Lend a matched batch's chunk to the tuner if it needs a sample; otherwise free the chunk."""
-        now_s = time.monotonic()
-        if self.tuner.wants_sample(batch.event_count, now_s):
-            check = self.self_check.pick(batch, now_s)
-            self.backend.send_tuner(self.tuner.lend(batch.chunk_idx, now_s, check))
-        else:
-            self.resources.slab.release(batch.chunk_idx)
+        slab, chunk_idx = self.resources.slab, batch.chunk_idx
+        if not self.tuner.wants_sample(batch.event_count, now_s):
+            if chunk_idx is not None:
+                slab.release(chunk_idx)
+            return
+        chunk_idx = slab.place(*joined(batch.group)) if chunk_idx is None else chunk_idx
+        if chunk_idx is not None:
+            self.backend.send_tuner(self.tuner.lend(chunk_idx, now_s, self.self_check.pick(batch, now_s)))
 
     def on_tuner_message(self, message: wire.FromTuner, now_s: float) -> None:
         """Handle a message from the tuner."""

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from pubsub_cluster.tuner.messages import Check, SampleTaken
 
 if TYPE_CHECKING:
-    from pubsub_cluster.coordinator.events.batches import OpenBatch
+    from pubsub_cluster.coordinator.events.open_batch import OpenBatch
 
 INTERVAL_S = 1.0
 KEPT_DIFFERENCES = 16
@@ -45,7 +45,7 @@ class SelfCheck:
 
     def pick(self, batch: OpenBatch, now_s: float) -> Check | None:
         """Return the answer to an event of a batch, if it is time to check one."""
-        if not self.row_count or batch.merged is None or now_s - self._at_s < INTERVAL_S:
+        if not self.row_count or not batch.result or now_s - self._at_s < INTERVAL_S:
             return None
         if not batch.event_count:
             return None
@@ -53,10 +53,10 @@ class SelfCheck:
         if event_idx in batch.refused:
             return None
         self._at_s = now_s
-        first, stop = batch.merged.offsets[event_idx : event_idx + 2].tolist()
-        if stop - first > MATCHES_MAX:
+        found = batch.matches(event_idx, event_idx + 1).rows
+        if len(found) > MATCHES_MAX:
             return None
-        rows: list[int] = batch.merged.rows[first:stop].tolist()
+        rows: list[int] = found.tolist()
         counts = batch.counts
         moment = (counts.rows, counts.windows, batch.version, batch.now_us)
         return Check(event_idx, rows, *moment, self.row_count, batch.catalogue.name)

@@ -9,7 +9,7 @@ first-out, so small batches use little memory.
 
     | header size | buffer count | (start, size) of each buffer | header JSON | buffer | buffer | ...
 
-`SPARE_BYTES` of readable padding follow the last buffer.
+`SPARE_BYTES` of readable padding follow the last buffer. The rest of the chunk is for `workers.shared_scan`.
 """
 
 from __future__ import annotations
@@ -144,9 +144,9 @@ class SlabReader:
         self._contents: dict[int, npt.NDArray[np.uint8]] = {}
 
     @classmethod
-    def attach(cls, name: str) -> SlabReader:
+    def attach(cls, name: str, writable: bool = False) -> SlabReader:
         """Attach a slab by its segment's name; raises `SegmentError`."""
-        return cls(FamilySegment.attach(FAMILY, name))
+        return cls(FamilySegment.attach(FAMILY, name, writable=writable))
 
     @property
     def name(self) -> str:
@@ -187,6 +187,12 @@ class SlabReader:
                 self._heads_size_bytes = len(text)
             self._heads[buffer_count, text] = head
         return head.header, ChunkBuffers(content, head.starts, head.sizes)
+
+    def space_after(self, chunk_idx: int) -> npt.NDArray[np.uint8]:
+        """Return the part of a chunk behind its payload of rows; writable if the slab was attached so."""
+        _, buffers = self.read(chunk_idx)
+        start = _aligned(buffers.starts[-1] + buffers.sizes[-1]) + SPARE_BYTES
+        return self._family.column("content", chunk_idx)[start:]
 
     def _content(self, chunk_idx: int) -> npt.NDArray[np.uint8]:
         content = self._contents.get(chunk_idx)

@@ -233,18 +233,14 @@ _BATCH_CHUNK = _columns(
     "the batch's message",
     ("header_size", "i8", "1", "bytes", "JSON header of the payload"),
     ("buffer_count", "i8", "1", "buffers", ""),
-    ("content", "u1", "content_bytes", "byte", "int64[2 * buffers] (start, size); header; buffers at 8"),
+    ("content", "u1", "content_bytes", "byte", "int64[2 * buffers] (start, size); header; buffers; scan"),
 )
 
 _RESULT_SLOT = _columns(
     "one worker",
     "coordinator",
     "the page's message",
-    ("first_event", "i8", "1", "event", "first event of the page"),
-    ("event_count", "i8", "1", "events", ""),
-    ("match_count", "i8", "1", "rows", ""),
-    ("counts", "i4", "page_events", "rows", "matches of each event of the page"),
-    ("rows", "i4", "page_rows", "catalogue row", "grouped by event"),
+    ("page", "u1", "page_bytes", "byte", "a result, or a part of one (`shm/buffers/results.py`)"),
 )
 
 _COUNTERS = (
@@ -335,7 +331,7 @@ FRAMES: dict[str, Frame] = {
     "catalogue": Frame(PAGE_SIZE_BYTES, "", 0, "All subscriptions, append-only; pages reserved as it grows."),
     "layout": Frame(CACHE_LINE_BYTES, "", 0, "One immutable generation of the index."),
     "batch_chunk": Frame(8, "chunks", PAGE_SIZE_BYTES, "The batch slab: one payload per chunk; sparse."),
-    "result_slot": Frame(8, "slots", PAGE_SIZE_BYTES, "Pages of matches returned by workers."),
+    "result_slot": Frame(8, "slots", PAGE_SIZE_BYTES, "Matches and reply bodies returned by workers."),
     "counters": Frame(CACHE_LINE_BYTES, "", 0, "Counters of all processes, one padded word each."),
     "moved": Frame(CACHE_LINE_BYTES, "", 0, "Old-to-new number maps from a catalogue compaction."),
     "broadcast_ring": Frame(CACHE_LINE_BYTES, "", 0, "Ring buffer of multicast messages."),

@@ -22,24 +22,21 @@ PLACES = 8
     steps=st.lists(
         st.tuples(st.integers(0, 5), st.lists(st.integers(1, 2 * PLACES), max_size=6)), max_size=20
     ),
-    folded=st.sampled_from([1, 4, 1_000]),
     looked_at=st.sampled_from([1, 3, 1_000]),
 )
 def test_matches_are_counted_for_the_newest_subscriptions(
-    first: int, steps: list[tuple[int, list[int]]], folded: int, looked_at: int
+    first: int, steps: list[tuple[int, list[int]]], looked_at: int
 ) -> None:
     end = [first]
     plain: Counter[int] = Counter()
     last: dict[int, int] = {}
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(match_counters, "FOLDED_MATCHES", folded)
         patched.setattr(match_counters, "LOOKED_AT", looked_at)
         counters = MatchCounters(lambda: end[0], PLACES)
         for second, (made, back) in enumerate(steps, start=1):
             end[0] += made
             handles = [end[0] - one for one in back if end[0] > one]
-            counters.add(np.array(handles, np.uint64), second * 1_000_000 + 5)
-            counters.fold()  # so that each has the second of its batch
+            counters.add(np.array(handles, np.uint64), second)
             plain.update(handles)
             last.update(dict.fromkeys(handles, second))
             for gone in [one for one in plain if one < end[0] - PLACES]:
@@ -52,16 +49,6 @@ def test_matches_are_counted_for_the_newest_subscriptions(
         most = counters.most(3).tolist()
         assert [plain[one] for one in most] == sorted(plain.values(), reverse=True)[:3]
         assert len(set(most)) == len(most)
-
-
-def test_small_additions_are_folded_together() -> None:
-    counters = MatchCounters(lambda: 100)
-    for _ in range(10):
-        counters.add(np.array([7, 9], np.uint64), 3_000_000)
-    assert counters._counts[7] == 0
-    assert counters.of(np.array([7, 8], np.uint64))[0].tolist() == [10, 0]
-    counters.add(np.full(match_counters.FOLDED_MATCHES, 8, np.uint64), 4_000_000)
-    assert counters._counts[8] == match_counters.FOLDED_MATCHES and counters._last_s[8] == 4
 
 
 NUMBERS = st.sets(st.integers(0, 69), max_size=8)

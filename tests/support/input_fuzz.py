@@ -109,9 +109,8 @@ def _read_message(data: bytes) -> None:
         if isinstance(request, PubSubError):
             raise request
         if isinstance(request, PublishRequest):
-            shape = _shapes.of(request.header.batch, request.header.sizes)
-            shape.check(request.buffers, DEFAULT_LIMITS)
-            decode_payload(shape.batch, shape.buffers(request.buffers), EMPTY_SCHEMA, DEFAULT_LIMITS)
+            shape, frames, _ = _shapes.read(request.header.batch, request.header.sizes, request.buffers)
+            decode_payload(shape.batch, shape.buffers(frames), EMPTY_SCHEMA, DEFAULT_LIMITS)
 
 
 def _dialect_target(dialect: str, draw: Callable[[random.Random], str]) -> Target:

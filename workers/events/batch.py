@@ -63,9 +63,15 @@ class EventBatch:
         Columns to use as they are.
     fallback_count : int
         Rows that the scanner left to the plain decoder.
+    scanned : FlatBatch or None
+        The scanner's output, before event types and tenants are applied.
+    layout_labels : EncodedBatch or None
+        Set by a caller that knows the labels for the one layout that the batch will be matched against.
     """
 
     flat: FlatBatch | None = None
+    scanned: FlatBatch | None = None
+    layout_labels: Any = None  # the encoder imports this module
     dense: DenseColumns | None = None
     _has_unread_times = False
     fallback_count = 0
@@ -113,9 +119,18 @@ class EventBatch:
         batch._take(flat)
         return batch
 
+    @classmethod
+    def of_scan(
+        cls, header: Mapping[str, Any], buffers: Sequence[Buffer], flat: FlatBatch, names: NameTable
+    ) -> EventBatch:
+        """Return a payload of rows that another process has scanned."""
+        batch = cls.of_flat(flat, names)
+        batch._decode, batch._has_unread_times = (header, buffers, names.schema, names.limits), True
+        return batch
+
     def _take(self, flat: FlatBatch) -> None:
         """Keep scanned rows; event types and wide integers are handled by attribute instead."""
-        self.fallback_count = flat.fallback_count
+        self.scanned, self.fallback_count = flat, flat.fallback_count
         types = self.names.schema.types
         if types is not None:
             self._raw = checked_batch(raw_of(flat, self.names), types)

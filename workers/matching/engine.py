@@ -27,6 +27,7 @@ from pubsub_cluster.workers.checks.checker import Checker
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.keyed import KeyedRows, can_be_keyed
 from pubsub_cluster.workers.delta.pairs import too_many_matches
+from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.dense import ColumnReader
 from pubsub_cluster.workers.events.names import NameTable
@@ -92,6 +93,7 @@ class MatchEngine:
         # Cached by `read_one`: looking them up again costs an eighth of an event's matching time.
         self._one_scanner = self._full_scanner
         self._one_counts: CatalogueCounts | None = None
+        self._one_catalogue: CatalogueReader | None = None
         self._one_batch: EventBatch | None = None
         self._generations: dict[int, _Generation] = {}
         self._attach(EMPTY_GENERATION, empty_layout(), 0, None)
@@ -121,6 +123,7 @@ class MatchEngine:
     def drop_layout(self, generation: int) -> None:
         """Detach a layout, if it is attached."""
         self._generations.pop(generation, None)
+        self._one_counts = self._one_catalogue = None  # the catalogue may be unmapped next
 
     def prepare(
         self,
@@ -159,12 +162,19 @@ class MatchEngine:
             header, buffers, scanner.names, self.schema, self._limits, self._column_reader, scanner
         )
 
-    def read_one(self, document: bytes, batch_format: str, counts: CatalogueCounts) -> EventBatch:
+    def read_one(
+        self,
+        document: bytes,
+        batch_format: str,
+        counts: CatalogueCounts,
+        catalogue: CatalogueReader | None = None,
+    ) -> EventBatch:
         """As `read`, for one ``json`` or ``msgpack`` document."""
         scanner, batch = self._one_scanner, self._one_batch
-        if counts is not self._one_counts or scanner.names.schema is not self.schema:
-            scanner = self._one_scanner = self._scanner(counts, self._catalogue)
-            self._one_counts = counts
+        is_known = counts is self._one_counts and catalogue is self._one_catalogue
+        if not is_known or scanner.names.schema is not self.schema:
+            scanner = self._one_scanner = self._scanner(counts, catalogue or self._catalogue)
+            self._one_counts, self._one_catalogue = counts, catalogue
         flat = scanner.read_one(document, batch_format)
         if batch is not None and batch.flat is flat:
             batch.forget_derived()
@@ -172,6 +182,18 @@ class MatchEngine:
             batch = self._one_batch = EventBatch.of_flat(flat, scanner.names)
         batch.documents = document, scanner.one_offsets, batch_format
         return batch
+
+    def names(self, counts: CatalogueCounts, catalogue: CatalogueReader) -> NameTable:
+        """Return the attribute numbers that `read` would use."""
+        return self._scanner(counts, catalogue).names
+
+    def encode(self, batch: EventBatch, generation: int) -> EncodedBatch | None:
+        """Encode a batch ahead of `match_batch` and return its labels; None if the layout is empty."""
+        base = self._generations[generation].base
+        if not len(base.row_catalogue):
+            return None
+        encoded = batch.layout_labels = base.encode(batch)
+        return encoded
 
     def _scanner(self, counts: CatalogueCounts | None, catalogue: CatalogueReader) -> Scanner:
         if self._names.schema is not self.schema:
@@ -276,9 +298,10 @@ class MatchEngine:
             raise too_many_matches(total, limit)
         return self._merge(found, base.row_catalogue, pairs, delta_us)
 
-    def single_event_matcher(self, generation: int) -> SingleEventMatcher:
-        """Return the quickest matcher of single events for an attached layout of the last catalogue."""
-        return SingleEventMatcher(self._catalogue, *self._generations[generation], self._limits)
+    def single_event_matcher(self, generation: int, shard: tuple[int, int] = (0, 1)) -> SingleEventMatcher:
+        """Return the quickest matcher of single events for an attached layout; `shard` is (index, count)."""
+        known = self._generations[generation]
+        return SingleEventMatcher(known.checker.catalogue, *known, self._limits, shard)
 
     def observe(self, batch: EventBatch, generation: int, event_count: int) -> Observation:
         """Count the layout's work for the first `event_count` events of a batch."""

@@ -146,7 +146,7 @@ class LayoutIndex:
     def encode(self, batch: EventBatch | RawBatch) -> EncodedBatch:
         """Encode a batch against the layout's code spaces."""
         if isinstance(batch, EventBatch):
-            return self._encoder.encode_batch(batch)
+            return batch.layout_labels or self._encoder.encode_batch(batch)
         return self._encoder.encode(batch)
 
     def match(self, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> tuple[I8, I4]:
@@ -158,7 +158,7 @@ class LayoutIndex:
     def match_batch(self, batch: EventBatch, rows_max: int) -> tuple[I8, I4]:
         """Encode and match a batch; as `match`."""
         if batch.dense is None:
-            return self.match(self._encoder.encode_batch(batch), rows_max)
+            return self.match(self.encode(batch), rows_max)
         start = np.zeros(batch.event_count + 1, np.int64)
         first = 0
         for encoded in self._encoder.encode_in_tiles(batch):

@@ -28,7 +28,7 @@ _gather_visible = FixedSignature(gather_visible)
 
 
 class SingleEventMatcher:
-    """Matches against one whole generation; made by `MatchEngine.single_event_matcher`.
+    """Matches against one generation; made by `MatchEngine.single_event_matcher`.
 
     Attributes
     ----------
@@ -44,10 +44,11 @@ class SingleEventMatcher:
         base_rows: int,
         checker: Checker,
         limits: Limits,
+        shard: tuple[int, int],
     ) -> None:
         self.delta_ns = 0
         self._base = base if len(base.row_catalogue) else None
-        self._delta, self._base_rows = delta, base_rows
+        self._delta, self._base_rows, self._shard = delta, base_rows, shard
         self._checker = checker
         self._limit = limits.matches_per_batch_max
         columns = catalogue.columns
@@ -56,6 +57,10 @@ class SingleEventMatcher:
             base.row_catalogue, frozen(columns.handle), frozen(columns.removed_version), windows
         )
         self._out: I8 = np.empty(0, np.int64)  # NumPy would convert narrower indices at each use
+
+    def warm_up(self) -> None:
+        """Compile or load the kernel that batches do not use."""
+        _gather_visible((_NO_ROWS, 0, _NO_ROWS, 0), (0, 0, 0, 0), self._columns, self._out)
 
     def match(self, event: EventBatch, counts: CatalogueCounts, version: int, now_us: int) -> I8:
         """Return the visible catalogue rows of a batch of one event, by handle; valid until the next call.
@@ -76,7 +81,7 @@ class SingleEventMatcher:
             encoded, layout_rows, layout_count = base.match_one(event, self._limit)
         if counts.rows > self._base_rows:
             started_ns = perf_counter_ns()
-            pairs = self._delta.match(event, encoded, counts, 0, 1, version)
+            pairs = self._delta.match(event, encoded, counts, *self._shard, version)
             delta_rows, delta_count = pairs.out[1], pairs.count
             self.delta_ns += perf_counter_ns() - started_ns
         total = layout_count + delta_count

@@ -16,8 +16,11 @@ from pubsub_cluster.coordinator.delivery.dispatcher import NOTIFIED_SIZE_BYTES_M
 from pubsub_cluster.coordinator.delivery.multicast.sender import record_columns
 from pubsub_cluster.coordinator.notifications import listeners as listeners_module
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
-from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch, build_notifications
-from pubsub_cluster.coordinator.notifications.shard_merge import Merged
+from pubsub_cluster.coordinator.notifications.notifications import (
+    Merged,
+    NotificationBatch,
+    build_notifications,
+)
 from pubsub_cluster.language.errors import BusyError
 
 OWNERS = 6

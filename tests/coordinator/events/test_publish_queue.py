@@ -14,11 +14,10 @@ from hypothesis import strategies as st
 from pubsub_cluster.coordinator.events import batch_headers, publish_queue
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape, BatchShapeCache
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue, joined
-from pubsub_cluster.coordinator.notifications.shard_merge import Merged, Parts
 from pubsub_cluster.language.errors import BusyError, CallerError, LimitError, ProtocolError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol.batch import check_payload, payload_from_dicts, payload_from_json
-from pubsub_cluster.protocol.messages import Answer
+from pubsub_cluster.protocol.messages import Answer, packed
 
 SIZE_BYTES_MAX = DEFAULT_LIMITS.batch_size_bytes_max
 
@@ -168,30 +167,29 @@ def test_who_waits_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     line.add(publication(2, [{"x": 1}]))
 
 
-@given(st.lists(st.integers(0, 4), min_size=1, max_size=8), st.data())
-def test_a_part_of_an_answer_is_the_answer_of_the_part(counts: list[int], data: st.DataObject) -> None:
-    first = data.draw(st.integers(0, len(counts)))
-    stop = data.draw(st.integers(first, len(counts)))
-    offsets = np.concatenate(([0], np.cumsum(counts))).astype(np.int64)
-    rows = np.arange(offsets[-1], dtype=np.int32)
-    edges = [0, first, stop, len(counts)]
-    parts = Parts(Merged(offsets, rows.astype(np.uint64) + 7, rows), edges)
-    part = parts.part(1)
-    assert parts.low == offsets[edges].tolist()
-    assert [bytes(buffer) for buffer in parts.csr(1)] == [part.offsets.tobytes(), part.handles.tobytes()]
-    assert np.diff(part.offsets).tolist() == counts[first:stop]
-    assert part.offsets[0] == 0
-    expected = rows[offsets[first] : offsets[stop]]
-    assert part.rows.tolist() == expected.tolist()
-    assert part.handles.tolist() == (expected + 7).tolist()
-
-
 DENSE = {"format": "columns", "event_count": 2, "columns": [{"name": "x", "type": "int64"}]}
 
 
 def form_of(forms: BatchShapeCache, batch: Any, sizes: Any = msgspec.UNSET) -> BatchShape:
     given = sizes if sizes is msgspec.UNSET else msgspec.Raw(msgspec.json.encode(sizes))
     return forms.of(msgspec.Raw(msgspec.json.encode(batch)), given)
+
+
+def test_packed_single_events_share_a_shape_and_are_still_validated():
+    forms, batch = BatchShapeCache(DEFAULT_LIMITS), msgspec.Raw(b'{"format":"json","event_count":1}')
+
+    def read(offsets, document, extra=b""):
+        sizes, frame = packed([np.array(offsets, np.int64).tobytes(), document])
+        form, frames, size_bytes = forms.read(batch, msgspec.Raw(msgspec.json.encode(sizes)), [frame + extra])
+        return form, bytes(form.buffers(frames)[1]), size_bytes
+
+    read([0, 2], b"{}")
+    found = [read([0, size], b"x" * size) for size in range(20)]
+    assert [one[1:] for one in found] == [(b"x" * size, 16 + size) for size in range(20)]
+    assert len({id(one[0]) for one in found}) == 1
+    for wrong in (([1, 2], b"{}"), ([0, 3], b"{}"), ([0, -1], b"{}"), ([0, 2], b"{}", bytes(8))):
+        with pytest.raises(ProtocolError):
+            read(*wrong)
 
 
 def test_a_form_is_read_once() -> None:

@@ -20,7 +20,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     WorkerGone,
 )
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
+from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager, Work
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState, estimate_live
 from pubsub_cluster.language.errors import PoisonBatchError
@@ -58,7 +58,7 @@ def test_ready_workers_catch_up_while_no_batch_is_in_flight():
     scheduler.worker_ready(1, 0.0)
     scheduler.layout_attached(1, 1, 0.0)
     assert SendWorker(1, wire.CatchUp(1, rows, 8)) in scheduler.catch_up(rows, 8)
-    scheduler.batch_accepted((counts, 8, 0), 0, 0.0)
+    scheduler.batch_accepted((counts, 8, 0), Work(0), 0.0)
     assert scheduler.catch_up(9 * rows, 9) == []
 
 
@@ -154,7 +154,7 @@ def test_a_new_worker_maps_the_catalogue_of_the_batches_that_wait() -> None:
     scheduler.worker_spawned(0, 0.0)
     scheduler.worker_hello(0, SETUP, 0.0)
     scheduler.worker_ready(0, 0.0)
-    scheduler.batch_accepted(((), 0, 0), 0, 0.0)
+    scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
     scheduler.layout_built(1, "layout1", (0,), 0, [1.0], "catalogue2")
     scheduler.layout_attached(0, 1, 0.0)
     assert scheduler.release_held() == [GenerationPublished(1)]
@@ -172,7 +172,7 @@ def test_a_batch_outlives_its_team_and_a_death_in_it() -> None:
     scheduler.worker_spawned(0, 0.0)
     scheduler.worker_hello(0, SETUP, 0.0)
     scheduler.worker_ready(0, 0.0)
-    batch_no, _ = scheduler.batch_accepted(((), 0, 0), 0, 0.0)
+    batch_no, _ = scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
     assert scheduler.pool_manager.missing(2, 1) == 2
     scheduler.resize(2, 1, [1, 2])
     out: list[Instruction] = []
@@ -188,8 +188,8 @@ def test_a_batch_outlives_its_team_and_a_death_in_it() -> None:
     scheduler.worker_hello(0, SETUP, 1.0)
     (task,) = [i.message for i in scheduler.worker_ready(0, 1.0) if isinstance(i, SendWorker)]
     assert isinstance(task, wire.Task)
-    out = scheduler.page_read(0, task.task_id, False, 1.0)
-    assert out == [BatchDone(batch_no), SendWorker(0, wire.Shutdown())]
+    out = scheduler.page_read(0, scheduler.run_of(0, task.task_id), b"result", False, 1.0)
+    assert out == [BatchDone(batch_no, b"result"), SendWorker(0, wire.Shutdown())]
     assert scheduler.worker_died(0, 0, 1.0) == [WorkerGone(0)]
     assert sorted(scheduler.workers) == [1, 2]
 
@@ -205,8 +205,8 @@ def next_task(scheduler: Scheduler, now_s: float) -> int:
 def test_only_deaths_at_a_batch_make_it_poison() -> None:
     """A worker that is dead, which nobody has seen yet, is sent tasks too, and a live one more than one."""
     scheduler = Scheduler(1, 1, 10.0)
-    first, _ = scheduler.batch_accepted(((), 0, 0), 0, 0.0)
-    second, _ = scheduler.batch_accepted(((), 0, 0), 0, 0.0)
+    first, _ = scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
+    second, _ = scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
     for now_s in (1.0, 2.0, 3.0):
         task_id = next_task(scheduler, now_s)
         scheduler.worker_died(0, task_id - 1, now_s)  # what its predecessor was at still stands there
@@ -224,7 +224,7 @@ def test_only_deaths_at_a_batch_make_it_poison() -> None:
 
 def test_a_group_is_divided_only_when_a_worker_has_begun_it() -> None:
     scheduler = Scheduler(1, 1, 10.0)
-    batch_no, _ = scheduler.batch_accepted(((), 0, 0), 0, 0.0, is_group=True)
+    batch_no, _ = scheduler.batch_accepted(((), 0, 0), Work(0, is_group=True), 0.0)
     next_task(scheduler, 1.0)
     scheduler.worker_died(0, 0, 1.0)
     assert list(scheduler.batches) == [batch_no]
@@ -247,13 +247,14 @@ class Line:
         self.running += [message.task_id for message in sent if isinstance(message, wire.Task)]
 
     def publish(self, line: str | None) -> int:
-        batch_no, instructions = self.scheduler.batch_accepted(((), 0, 0), 0, 0.0, line=line)
+        batch_no, instructions = self.scheduler.batch_accepted(((), 0, 0), Work(0, line=line), 0.0)
         self.take(instructions)
         return batch_no
 
     def answer(self) -> int:
         """Let the worker answer its task; return the batch."""
-        out = self.scheduler.page_read(0, self.running.popleft(), False, 0.0)
+        run = self.scheduler.run_of(0, self.running.popleft())
+        out = self.scheduler.page_read(0, run, b"", False, 0.0)
         self.take(out)
         return next(i.batch_no for i in out if isinstance(i, BatchDone))
 

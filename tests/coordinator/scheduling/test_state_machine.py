@@ -19,7 +19,6 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
     BatchRefused,
-    DiscardPages,
     GenerationPublished,
     Instruction,
     KillWorker,
@@ -30,6 +29,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     WorkerGone,
 )
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.language.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.workers import messages as wire
 
@@ -47,6 +47,7 @@ class FakeWorker:
         self.attached = {0}
         self.owed: dict[int, int] = {}
         self.slots: dict[int, int] = {}
+        self.results: dict[int, bytes] = {}
 
 
 class SchedulerMachine(RuleBasedStateMachine):
@@ -61,7 +62,7 @@ class SchedulerMachine(RuleBasedStateMachine):
         self.shards_of: dict[int, int] = {}  # by batch
         self.wanted = (SHARDS, REPLICAS)
         self.resizes = 0
-        self.pages: dict[tuple[int, int], list[int]] = {}
+        self.scanned: set[int] = set()
         self.answered: dict[int, str] = {}
         self.deaths_with: dict[tuple[int, int], int] = {}  # by batch and shard
         self.failed: set[int] = set()
@@ -86,13 +87,10 @@ class SchedulerMachine(RuleBasedStateMachine):
                     worker.inbox.append(message)
                 case SpawnWorker(worker_idx, _, _):
                     self.to_spawn.add(worker_idx)
-                case DiscardPages(batch_no, shard_idx):
-                    self.pages.pop((batch_no, shard_idx), None)
-                case BatchDone(batch_no):
+                case BatchDone(batch_no, result):
                     assert self.deaths_at(batch_no) < (1 if batch_no in self.groups else 2)
-                    for shard_idx in range(self.shards_of[batch_no]):
-                        pages = self.pages.pop((batch_no, shard_idx))
-                        assert pages == list(range(pages[0], -1, -1)), "pages of two attempts, or a gap"
+                    expected = [f"{batch_no}.{shard};" for shard in range(self.shards_of[batch_no])]
+                    assert result == "".join(expected).encode() + b"replies", "a shard is missing or repeated"
                     self.close(batch_no, "done")
                 case BatchDivided(batch_no):
                     assert batch_no in self.groups
@@ -184,16 +182,17 @@ class SchedulerMachine(RuleBasedStateMachine):
         return f"catalogue{self.epoch_of[self.published[-1]]}"
 
     @precondition(lambda self: len(self.open) < 6)
-    @rule(is_group=st.booleans(), line=st.sampled_from([None, "a", "b"]))
-    def publish(self, is_group: bool, line: str | None) -> None:
+    @rule(is_group=st.booleans(), line=st.sampled_from([None, "a", "b"]), shares_scan=st.booleans())
+    def publish(self, is_group: bool, line: str | None, shares_scan: bool) -> None:
         had_room = self.scheduler.has_room
         queues = self.scheduler.pool_manager.pool.queues
         nobody_waited, no_group_waited = not any(queues), not any([None in queue for queue in queues])
         counts = (len(self.answered),)
-        batch_no, instructions = self.scheduler.batch_accepted((counts, 0, 0), 0, self.now_s, is_group, line)
+        work = Work(0, 1, b"replies", is_group, line, shares_scan=shares_scan)
+        batch_no, instructions = self.scheduler.batch_accepted((counts, 0, 0), work, self.now_s)
         sent = [i for i in instructions if isinstance(i, SendWorker) and isinstance(i.message, wire.Task)]
         shards = self.scheduler.pool_manager.pool.shards
-        if nobody_waited:
+        if nobody_waited and not shares_scan:
             assert had_room == (len(sent) == shards), "room is what lets a task out to every shard"
         assert no_group_waited or not had_room
         self.shards_of[batch_no] = shards
@@ -238,11 +237,11 @@ class SchedulerMachine(RuleBasedStateMachine):
             self.carry_out(self.scheduler.release_held())
             assert self.published[-1] == held, "the catalogue has moved and its generation is not in force"
 
-    @rule(worker_idx=st.integers(0, WORKERS_MAX - 1), page_count=st.integers(1, 3), refuse=st.booleans())
-    def deliver(self, worker_idx: int, page_count: int, refuse: bool) -> None:
-        self.deliver_next(worker_idx, page_count, refuse)
+    @rule(worker_idx=st.integers(0, WORKERS_MAX - 1), page_count=st.integers(1, 3), is_shared=st.booleans())
+    def deliver(self, worker_idx: int, page_count: int, is_shared: bool) -> None:
+        self.deliver_next(worker_idx, page_count, is_shared)
 
-    def deliver_next(self, worker_idx: int, page_count: int, refuse: bool = False) -> None:
+    def deliver_next(self, worker_idx: int, page_count: int, is_shared: bool = True) -> None:
         worker = self.workers.get(worker_idx)
         if worker is None or not worker.inbox:
             return
@@ -262,31 +261,30 @@ class SchedulerMachine(RuleBasedStateMachine):
             case wire.Shutdown():
                 assert not worker.slots, "told to leave with a task"
                 self.die(worker_idx)
-            case wire.Forget(task_id):
-                assert task_id not in worker.slots
-                worker.owed.pop(task_id, None)
             case wire.Task(task_id):
-                worker.owed[task_id] = page_count
-                self.page(worker_idx, worker, task_id, refuse)
+                batch_no = self.scheduler.run_of(worker_idx, task_id).batch_no
+                assert message.scan is not wire.Scan.READ or batch_no in self.scanned
+                if message.scan is wire.Scan.WRITE:
+                    assert batch_no not in self.scanned, "overwritten while others read it"
+                    self.scanned.add(batch_no)
+                    self.carry_out(self.scheduler.task_scanned(worker_idx, task_id, is_shared, self.now_s))
+                if isinstance(message.source, wire.ShardResults):
+                    result = b"".join(sorted(message.source.results))
+                else:
+                    result = f"{batch_no}.{self.scheduler.workers[worker_idx].shard_idx};".encode()
+                worker.owed[task_id], worker.results[task_id] = page_count, result + message.plan
+                self.page(worker_idx, worker, task_id)
             case wire.Continue(task_id):
                 self.page(worker_idx, worker, task_id)
 
-    def page(self, worker_idx: int, worker: FakeWorker, task_id: int, refuse: bool = False) -> None:
+    def page(self, worker_idx: int, worker: FakeWorker, task_id: int) -> None:
         worker.owed[task_id] -= 1
-        left = worker.owed[task_id]
+        more, rest = worker.owed[task_id] > 0, worker.results[task_id]
+        page, worker.results[task_id] = (rest[:1], rest[1:]) if more else (rest, b"")
+        if not more:
+            del worker.slots[task_id]
         run = self.scheduler.run_of(worker_idx, task_id)
-        assert run is not None
-        shard_idx = self.scheduler.workers[worker_idx].shard_idx
-        self.pages.setdefault((run.batch_no, shard_idx), []).append(left)
-        if not left:
-            del worker.slots[task_id]
-        if refuse and left:
-            self.failed.add(run.batch_no)
-            del worker.slots[task_id]
-            error = LimitError("too many")
-            self.carry_out(self.scheduler.page_refused(worker_idx, task_id, error, self.now_s))
-            return
-        self.carry_out(self.scheduler.page_read(worker_idx, task_id, left > 0, self.now_s))
+        self.carry_out(self.scheduler.page_read(worker_idx, run, page, more, self.now_s))
 
     @rule(number=st.integers(0, WORKERS_MAX - 1))
     def fail(self, number: int) -> None:

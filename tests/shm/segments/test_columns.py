@@ -63,7 +63,7 @@ def test_length_forms() -> None:
     assert spans["predicate_test"].item_count == 20
 
 
-@pytest.mark.parametrize("wrong", [{}, {"slots": 1}, {"slots": -1, "page_events": 1, "page_rows": 1}])
+@pytest.mark.parametrize("wrong", [{}, {"slots": 1}, {"slots": -1, "page_bytes": 8}])
 def test_lengths_that_do_not_fit_are_refused(wrong: dict[str, int]) -> None:
     with pytest.raises(SegmentError, match="lengths"):
         plan("result_slot", wrong)
@@ -88,13 +88,13 @@ def test_the_page_is_current(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_family_is_attached_by_name_alone(owner: Owner) -> None:
-    lengths = {"slots": 3, "page_events": 10, "page_rows": 20}
+    lengths = {"slots": 3, "page_bytes": 16}
     made = FamilySegment.create("result_slot", lengths, 1, owner)
     for slot in range(3):
-        made.column("rows", slot)[:] = slot
+        made.column("page", slot)[:] = slot
     found = FamilySegment.attach("result_slot", made.name)
     assert found.lengths == lengths
-    assert [set(found.column("rows", slot).tolist()) for slot in range(3)] == [{0}, {1}, {2}]
+    assert [set(found.column("page", slot).tolist()) for slot in range(3)] == [{0}, {1}, {2}]
     assert set(found.columns(1)) == {column.name for column in FAMILIES["result_slot"]}
     found.close()
     made.close()
@@ -108,13 +108,13 @@ def test_private_memory_has_the_same_columns() -> None:
 
 
 def test_a_segment_of_another_family_is_refused(owner: Owner) -> None:
-    made = FamilySegment.create("result_slot", {"slots": 1, "page_events": 1, "page_rows": 1}, 1, owner)
+    made = FamilySegment.create("result_slot", {"slots": 1, "page_bytes": 8}, 1, owner)
     with pytest.raises(SegmentError):
         FamilySegment.attach("counters", made.name)
 
 
 def test_lengths_that_do_not_give_the_size_are_refused(owner: Owner) -> None:
-    made = FamilySegment.create("result_slot", {"slots": 1, "page_events": 1, "page_rows": 1}, 1, owner)
+    made = FamilySegment.create("result_slot", {"slots": 1, "page_bytes": 8}, 1, owner)
     span = lengths_span("result_slot")
     writable = Segment.attach(made.name, writable=True, layout_version=None)
     for value in (2, -1, 1 << 60):
@@ -124,7 +124,7 @@ def test_lengths_that_do_not_give_the_size_are_refused(owner: Owner) -> None:
 
 
 def test_a_segment_of_another_table_is_refused(owner: Owner, monkeypatch: pytest.MonkeyPatch) -> None:
-    made = FamilySegment.create("result_slot", {"slots": 1, "page_events": 1, "page_rows": 1}, 1, owner)
+    made = FamilySegment.create("result_slot", {"slots": 1, "page_bytes": 8}, 1, owner)
     changed = tuple(column._replace(dtype="i8") for column in FAMILIES["result_slot"])
     monkeypatch.setitem(columns.FAMILIES, "result_slot", changed)
     with pytest.raises(SegmentError, match="layout version"):

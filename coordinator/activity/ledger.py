@@ -1,0 +1,104 @@
+"""Counts and samples finished batches in bulk, after their replies have been sent.
+
+`settle` runs on the coordinator's timer and before any request other than a publication, so nobody who asks
+sees a figure that lacks an answered batch.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from itertools import groupby
+
+import numpy as np
+
+from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
+from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
+from pubsub_cluster.protocol.batch.recent import RecentEvents
+from pubsub_cluster.shm.buffers.counters import CounterWriter
+from pubsub_cluster.shm.buffers.results import row_bytes_of
+from pubsub_cluster.system.histogram import LatencyHistogram
+
+HELD_SIZE_BYTES_MAX = 4 << 20
+"""Payloads and results that may wait for the timer."""
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class Ledger:
+    """What the publish handler has noted, and the statistics that are made of it.
+
+    Attributes
+    ----------
+    accepted, refused : int
+        Publications since the last `settle`.
+    latencies_s : list of float
+        Of the publications answered since then, also the refused ones.
+    """
+
+    count: CounterWriter
+    matched: MatchCounters
+    activity: ActivityRecorder
+    refusals: RefusalLog
+    delivery: Dispatcher
+
+    def __post_init__(self) -> None:
+        self.latency = LatencyHistogram()
+        self.recent: dict[str, RecentEvents] = defaultdict(RecentEvents)  # by tenant
+        self.accepted = self.refused = self._size_bytes = 0
+        self.latencies_s: list[float] = []
+        self._finished: list[tuple[OpenBatch, Answered, float]] = []
+
+    def add(self, batch: OpenBatch, answered: Answered, now_s: float) -> None:
+        """Note a matched batch."""
+        self._finished.append((batch, answered, now_s))
+        self._size_bytes += len(batch.result) + batch.group[0].size_bytes * len(batch.group)
+        if self._size_bytes > HELD_SIZE_BYTES_MAX:
+            self.settle()
+
+    def settle(self) -> None:
+        """Bring all statistics up to date."""
+        count = self.count
+        if self.accepted or self.latencies_s:
+            count.add("batches_accepted", self.accepted)
+            count.add("batches_answered", len(self.latencies_s) - self.refused)
+            count.add("batches_refused", self.refused)
+            self.latency.add_all(self.latencies_s)
+            self.accepted, self.refused, self.latencies_s = 0, 0, []
+        if not self._finished:
+            return
+        finished, self._finished, self._size_bytes = self._finished, [], 0
+        count.set("notifications_sent", self.delivery.sent)
+        count.set("notifications_dropped", self.delivery.dropped)
+        self._count([batch for batch, _, _ in finished])
+        self._sample(finished)
+        self.activity.add(finished)
+
+    def _count(self, batches: list[OpenBatch]) -> None:
+        errors = [error for batch in batches for error in batch.refused.values()]
+        self.count.add("events_matched", sum([batch.event_count for batch in batches]) - len(errors))
+        self.count.add("events_refused", len(errors))
+        self.count.add("matches", sum([batch.match_count for batch in batches]))
+        for error in errors:
+            self.refusals.add("events", error["code"], error["condition"])
+        alike = groupby(batches, lambda batch: (batch.catalogue, batch.now_us // 1_000_000))
+        for (catalogue, second), some in alike:
+            rows = b"".join(
+                [row_bytes_of(one.result, one.event_count, len(one.group), one.match_count) for one in some]
+            )
+            if rows:
+                self.matched.add(catalogue.columns.handle.take(np.frombuffer(rows, np.int32)), second)
+
+    def _sample(self, finished: list[tuple[OpenBatch, Answered, float]]) -> None:
+        resting: set[str] = set()
+        for _, answered, _ in finished:
+            for publication, reply in answered:
+                if publication.tenant in resting or reply.error is not None:
+                    continue
+                recent = self.recent[publication.tenant]
+                if recent.is_due:
+                    recent.add(publication.form.batch, publication.buffers, len(self.recent))
+                else:
+                    resting.add(publication.tenant)

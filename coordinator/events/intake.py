@@ -1,0 +1,81 @@
+"""Validates publish requests, as far as that does not depend on the cluster's state."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
+from pubsub_cluster.coordinator.events.fingerprint import fingerprint
+from pubsub_cluster.coordinator.events.publish_queue import Publication
+from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.tenants import Scope, qualified
+from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.messages import Answer, PublishRequest
+
+ANSWERS: dict[Any, Answer] = {answer.value: answer for answer in Answer}
+SENDERS_MAX = 4_096
+
+
+class _Sender(NamedTuple):
+    publisher: str  # qualified, like the owner
+    owner: str | None
+
+
+class Intake:
+    """Turns requests into publications. Names and batch headers that repeat are checked once."""
+
+    def __init__(self, limits: Limits, clock: Clock) -> None:
+        self._limits, self._clock = limits, clock
+        self._forms = BatchShapeCache(limits)
+        self._senders: dict[tuple[Scope, str], _Sender] = {}
+        self._short_name_max = limits.name_size_bytes_max // 4  # characters that fit however they encode
+
+    def read(self, request: PublishRequest, scope: Scope, now_s: float) -> Publication:
+        """Return the publication of a request that arrived at `now_s`.
+
+        Raises
+        ------
+        ProtocolError, LimitError
+            A header field or a buffer is wrong.
+        """
+        _, _, header, frames = request
+        name, batch_id = header.publisher, header.batch_id
+        sender = self._senders.get((scope, name)) if type(name) is str else None
+        publisher, owner = sender or self._new_sender(scope, name)
+        if type(batch_id) is not str or not 0 < len(batch_id) <= self._short_name_max:
+            check_name(batch_id, what="batch id", limits=self._limits, error=ProtocolError)
+        answer = ANSWERS.get(header.answer) if type(header.answer) is str else None
+        if answer is None:
+            raise ProtocolError("unknown `answer` mode", seen=header.answer, limit=list(Answer))
+        if header.at is not None:
+            self._clock.check(header.at)
+        form, buffers, size_bytes = self._forms.read(header.batch, header.sizes, frames)
+        if header.valid_until is not None:
+            check_timestamp("valid_until", header.valid_until)
+        is_dry_run = bool(header.dry_run)
+        return Publication(
+            ("dry run" if is_dry_run else "batch", publisher, batch_id),
+            answer,
+            bool(header.ids),
+            header.at,
+            form,
+            buffers,
+            size_bytes,
+            alone=is_dry_run,
+            valid_until=None if is_dry_run else header.valid_until,
+            is_dry_run=is_dry_run,
+            received_s=now_s,
+            fingerprint=fingerprint(form, frames, size_bytes, batch_id),
+            tenant=scope.tenant,
+            owner=owner,
+        )
+
+    def _new_sender(self, scope: Scope, name: Any) -> _Sender:
+        check_name(name, what="publisher", limits=self._limits, error=ProtocolError)
+        if len(self._senders) >= SENDERS_MAX:
+            self._senders.clear()
+        sender = _Sender(qualified(scope.tenant, name), qualified(scope.tenant, scope.owner))
+        self._senders[scope, name] = sender
+        return sender

@@ -1,0 +1,70 @@
+"""A batch between its acceptance and its replies, and the views of its result that only some callers need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, TypeAlias
+
+import msgspec
+
+from pubsub_cluster.coordinator.events.publish_queue import Publication
+from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.shm.buffers.results import matches_of
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+
+Answered: TypeAlias = list[tuple[Publication, Reply]]
+
+
+class OpenBatch(msgspec.Struct):
+    """One publication or several coalesced ones, bound to a state of the catalogue.
+
+    Attributes
+    ----------
+    group : list of Publication
+        Their events follow one another in the batch.
+    chunk_idx : int or None
+        None for a single event that travels in its task.
+    catalogue : CatalogueReader
+        Catalogue of the batch's epoch, to which its result rows refer.
+    refused : dict of int to dict
+        Errors of refused events, by ascending index.
+    result : bytes
+        The worker's result (`shm.buffers.results`), once it has arrived.
+    """
+
+    group: list[Publication]
+    event_count: int
+    generation: int
+    version: int
+    counts: CatalogueCounts
+    now_us: int
+    chunk_idx: int | None
+    catalogue: CatalogueReader
+    refused: dict[int, dict[str, Any]] = {}
+    result: bytes = b""
+    match_count: int = 0
+
+    def spans(self) -> Iterator[tuple[int, int]]:
+        """Yield the first and the stop event of each publication."""
+        stop = 0
+        for publication in self.group:
+            first, stop = stop, stop + publication.form.event_count
+            yield first, stop
+
+    def matches(self, first: int, stop: int) -> Merged:
+        """Return the matches of some events."""
+        offsets, rows = matches_of(self.result, self.event_count, len(self.group))
+        low, high = offsets.item(first), offsets.item(stop)
+        rows = rows[low:high]
+        return Merged(offsets[first : stop + 1] - low, self.catalogue.columns.handle.take(rows), rows)
+
+    def refused_between(self, first: int, stop: int) -> dict[int, dict[str, Any]]:
+        """Return the errors of some events, numbered from the first of them."""
+        if not self.refused:
+            return {}
+        return {
+            event - first: {**self.refused[event], "event_index": event - first}
+            for event in range(first, stop)
+            if event in self.refused
+        }

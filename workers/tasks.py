@@ -1,0 +1,231 @@
+"""Finds the matches of a task: of one event, of a batch in the slab, or of several shards together."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import struct
+from collections.abc import Callable, Mapping, Sequence
+from time import perf_counter_ns
+from typing import Any
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.deadline import OutOfTime
+from pubsub_cluster.language.errors import EventError, LimitError
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.payload import Buffer, Payload
+from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
+from pubsub_cluster.shm.buffers.slab import SlabReader
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.system.entry_points import engine_plugin
+from pubsub_cluster.workers import messages as wire
+from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
+from pubsub_cluster.workers.delta.pairs import too_many_matches
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
+from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
+from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
+from pubsub_cluster.workers.shared_scan import read_scan, warm_up_shared_scan, write_scan
+from pubsub_cluster.workers.strings.relevance import PatternUse
+
+OBSERVE_INTERVAL_NS = 1_000_000_000
+OBSERVED_EVENTS = 16
+
+
+class Matched(msgspec.Struct, gc=False):
+    """The visible matches of a task, by handle; the arrays are valid until the next task.
+
+    Attributes
+    ----------
+    refused : dict of int to dict
+        Errors of refused events.
+    base_us, delta_us : int
+        Time spent on the layout and on the delta.
+    fallback_count : int
+        Events that the scanner left to the plain decoder.
+    """
+
+    offsets: I8
+    rows: I4 | I8
+    refused: dict[int, dict[str, Any]] = {}
+    base_us: int = 0
+    delta_us: int = 0
+    fallback_count: int = 0
+
+
+class TaskMatcher:
+    """Matches tasks against one shard.
+
+    Parameters
+    ----------
+    setup : Setup
+    send : callable
+        Sends the coordinator a message before the task has ended.
+    """
+
+    def __init__(self, setup: wire.Setup, send: Callable[[wire.FromWorker], None]) -> None:
+        self._send = send
+        self._shard = setup.shard_idx, setup.shard_count
+        self._slab = SlabReader.attach(setup.slab_segment)
+        self._scan_slab = SlabReader.attach(setup.slab_segment, writable=setup.shard_count > 1)
+        self.catalogues = Catalogues(setup.catalogue_segment)
+        limits = Limits(**setup.limits)
+        self._matches_max = limits.matches_per_batch_max
+        limits = dataclasses.replace(limits, matches_per_batch_max=max(self._matches_max, CANDIDATES_MIN))
+        reader = self.catalogues.of(EMPTY_GENERATION).reader
+        self.engine = _engine(reader, Schema.from_json(setup.schema), limits, setup.engine)
+        self._has_layouts = setup.engine == "layout"
+        self._singles: dict[int, SingleEventMatcher] = {}  # by generation
+        self._one_offsets = np.zeros(2, np.int64)
+        self.counts = CatalogueCounts._make([0] * len(CatalogueCounts._fields))  # of the last task
+        self._observe_at_ns = 0
+
+    def warm_up(self) -> None:
+        """Compile or load every kernel."""
+        catalogue = self.catalogues.of(EMPTY_GENERATION)
+        self.engine.warm_up()
+        catalogue.visibility.warm_up()
+        catalogue.results.warm_up()
+        warm_up_shared_scan()
+        if self._has_layouts:
+            self.engine.single_event_matcher(EMPTY_GENERATION).warm_up()
+
+    def drop(self, generation: int) -> None:
+        """Unmap a generation, if it is known."""
+        self._singles.pop(generation, None)
+        self.engine.drop_layout(generation)
+        self.catalogues.drop(generation)
+
+    def match(self, task: wire.Task, catalogue: Catalogue, may_send: bool = True) -> Matched:
+        """Return a task's matches; raises `LimitError` for too many. A fork must not send."""
+        if task.counts != self.counts:  # the scanner knows unchanged counts by their identity
+            self.counts = CatalogueCounts(*task.counts)
+        source, matched = task.source, None
+        if type(source) is wire.OneEvent:
+            matched = self._match_one(task, source, catalogue)
+        elif type(source) is wire.ShardResults:
+            matched = Matched(*catalogue.results.merge(source.results, source.event_count))
+        matched = matched or self._match_batch(task, catalogue, may_send)
+        if len(matched.rows) > self._matches_max:
+            raise too_many_matches(len(matched.rows), self._matches_max)
+        return matched
+
+    def patterns(self, task: wire.Task) -> PatternUse:
+        """Return the patterns of the visible subscriptions of the task's tenant."""
+        catalogue, counts = self.catalogues.of(task.generation), CatalogueCounts(*task.counts)
+        tenants = catalogue.visibility.tenants
+        tenants.follow(counts.owners)
+        is_own = np.isin(tenants.of(np.arange(counts.rows)), event_tenants(self._payload(task)[0]))
+        is_visible = catalogue.visibility.mask(counts, task.version, task.now_us)
+        return PatternUse(catalogue.reader, counts, is_own & is_visible)
+
+    def has_tenants(self, task: wire.Task) -> bool:
+        """Return whether a named tenant has subscriptions, or events in this task."""
+        tenants = self.catalogues.of(task.generation).visibility.tenants
+        return tenants.follow(0) or TENANTS_FIELD in self._payload(task)[0]
+
+    def _payload(self, task: wire.Task) -> tuple[Mapping[str, Any], Sequence[Buffer]]:
+        source = task.source
+        if isinstance(source, int):
+            return self._slab.read(source)
+        assert isinstance(source, wire.OneEvent)
+        offsets = struct.pack("<2q", 0, len(source.document))
+        return {"format": source.format, "event_count": 1}, [offsets, source.document]
+
+    def _match_one(self, task: wire.Task, event: wire.OneEvent, catalogue: Catalogue) -> Matched | None:
+        """Match as `Engine.match` does; return None to leave an unusual case to `_match_batch`."""
+        counts, started_ns = self.counts, perf_counter_ns()
+        if not self._has_layouts or catalogue.visibility.tenants.follow(counts.owners):
+            return None
+        if started_ns >= self._observe_at_ns and task.generation:
+            return None
+        single = self._singles.get(task.generation)
+        if single is None:
+            single = self.engine.single_event_matcher(task.generation, self._shard)
+            self._singles[task.generation] = single
+        batch = self.engine.read_one(event.document, event.format, counts, catalogue.reader)
+        started_ns, single.delta_ns = perf_counter_ns(), 0
+        try:
+            rows = single.match(batch, counts, task.version, task.now_us)
+        except (EventError, LimitError):
+            return None
+        self._one_offsets[1] = len(rows)
+        delta_us = single.delta_ns // 1_000
+        base_us = (perf_counter_ns() - started_ns) // 1_000 - delta_us
+        return Matched(self._one_offsets, rows, {}, base_us, delta_us, batch.fallback_count)
+
+    def _match_batch(self, task: wire.Task, catalogue: Catalogue, may_send: bool) -> Matched:
+        engine, counts = self.engine, self.counts
+        header, buffers = self._payload(task)
+        has_tenants = catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header
+
+        def with_tenants(events: EventBatch, first: int = 0) -> EventBatch:
+            if has_tenants:
+                events.set_tenants(event_tenants(header)[first : first + events.event_count])
+            return events
+
+        def visible(events: EventBatch) -> MatchResult:
+            keep = catalogue.visibility.filter_for(events, counts, task.version, task.now_us)
+            return engine.match_batch(events, task.generation, counts, *self._shard, task.version, keep)
+
+        def read(payload_header: Mapping[str, Any], payload_buffers: Sequence[Buffer]) -> EventBatch:
+            return engine.read(payload_header, payload_buffers, counts, catalogue.reader)
+
+        if task.scan is wire.Scan.READ:
+            batch = with_tenants(self._read_scan(task, catalogue.reader))
+        else:
+            batch = with_tenants(read(header, buffers))
+        refused = {event_idx: error.to_dict() for event_idx, error in batch.refused.items()}
+        started_ns = perf_counter_ns()
+        if task.scan is wire.Scan.WRITE and may_send:
+            self._send(wire.Scanned(task.task_id, self._write_scan(task, batch)))
+        try:
+            result = visible(batch)
+        except LimitError as error:
+            may_send = False  # the next read invalidates `batch`
+            result = match_in_pieces(
+                lambda piece, first: visible(with_tenants(read(piece.header, piece.buffers), first)),
+                Payload(dict(header), list(buffers), {}),
+                error,
+                self._matches_max,
+            )
+        matched_ns = perf_counter_ns()
+        if may_send and matched_ns >= self._observe_at_ns and task.generation:
+            self._observe_at_ns = matched_ns + OBSERVE_INTERVAL_NS
+            with contextlib.suppress(OutOfTime):
+                self._observe(batch, task.generation)
+        base_us = (matched_ns - started_ns) // 1_000 - result.delta_us
+        return Matched(
+            result.event_offsets, result.rows, refused, base_us, result.delta_us, batch.fallback_count
+        )
+
+    def _write_scan(self, task: wire.Task, batch: EventBatch) -> bool:
+        assert isinstance(task.source, int)
+        if batch.scanned is None:
+            return False
+        encoded = self.engine.encode(batch, task.generation)
+        return write_scan(self._scan_slab.space_after(task.source), batch.scanned, batch.names, encoded)
+
+    def _read_scan(self, task: wire.Task, catalogue: CatalogueReader) -> EventBatch:
+        assert isinstance(task.source, int)
+        names = self.engine.names(self.counts, catalogue)
+        flat, encoded = read_scan(self._slab.space_after(task.source), names)
+        batch = EventBatch.of_scan(*self._slab.read(task.source), flat, names)
+        batch.layout_labels = encoded
+        return batch
+
+    def _observe(self, batch: EventBatch, generation: int) -> None:
+        """Report the work for a few events. This must precede the reply, which releases the batch's chunk."""
+        seen = self.engine.observe(batch, generation, OBSERVED_EVENTS)
+        self._send(wire.Observed(generation, seen.event_count, seen.work.reshape(-1).tolist()))
+
+
+def _engine(catalogue: CatalogueReader, schema: Schema, limits: Limits, name: str) -> MatchEngine:
+    if name == "layout":
+        return MatchEngine(catalogue, schema, limits)
+    engine: MatchEngine = engine_plugin().MatcherEngine(catalogue, schema, limits, name)
+    return engine
