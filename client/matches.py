@@ -6,7 +6,7 @@ Match lists arrive as two flat arrays, offsets and handles, and stay so: the han
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
@@ -163,6 +163,47 @@ def matches_from_reply(
     return Matches(
         event_count, match_count, offsets, handles, counts, refused, header.generation, header.version, ids
     )
+
+
+def split_reply(message: Message, answer: Answer, event_counts: Sequence[int]) -> list[Matches]:
+    """Split the reply to a coalesced batch into one `Matches` per original batch.
+
+    `answer` is counts, or handles without ids. The results share their underlying arrays.
+
+    Raises
+    ------
+    ProtocolError
+        The reply is malformed, or its event count is not the sum of `event_counts`.
+    """
+    whole = matches_from_reply(message, answer, False, {})
+    if whole.event_count != sum(event_counts) or whole.offsets is None or whole.counts is None:
+        raise ProtocolError(
+            "the reply has the wrong number of events", seen=whole.event_count, limit=sum(event_counts)
+        )
+    refused = {int(event): body for event, body in message.header.get("refused", {}).items()}
+    found = []
+    stop = 0
+    for event_count in event_counts:
+        first, stop = stop, stop + event_count
+        low, high = int(whole.offsets[first]), int(whole.offsets[stop])
+        mine = {
+            event - first: error_from_dict({**body, "event_index": event - first})
+            for event, body in refused.items()
+            if first <= event < stop
+        }
+        found.append(
+            Matches(
+                event_count,
+                high - low,
+                whole.offsets[first : stop + 1] - low,
+                None if whole.handles is None else whole.handles[low:high],
+                whole.counts[first:stop],
+                mine,
+                whole.generation,
+                whole.version,
+            )
+        )
+    return found
 
 
 def _check_sizes(buffers: list[Buffer], counts: list[int]) -> None:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
 import msgspec
 import orjson
 
 from pubsub_cluster.language.errors import CallerError, EventError, LimitError
-from pubsub_cluster.protocol.batch.dense import DenseColumns, dense_columns
+from pubsub_cluster.protocol.batch.dense import DenseColumns, coalesced_columns, dense_columns
 from pubsub_cluster.protocol.batch.inputs import payload_of as payload_of
 from pubsub_cluster.protocol.batch.payload import single_document
 from pubsub_cluster.protocol.messages import PACKED_SIZE_BYTES_MAX, Answer, Buffer, packed
@@ -100,6 +100,23 @@ def publication_of(
         header["sizes"], frame = packed(buffers)
         buffers = [frame]
     return Publication(header, buffers, answer, with_ids, dict(payload.refused))
+
+
+def coalesced_publication(
+    batches: Sequence[Batch],
+    answer: Answer,
+    fields: Mapping[str, Any],
+    size_bytes_max: int,
+    events_max: int,
+) -> Publication | None:
+    """Encode several batches as one; parameters are those of `publication_of`.
+
+    Returns None unless they have the same integer columns and fit the limits together.
+    """
+    dense = coalesced_columns(batches, PACKED_SIZE_BYTES_MAX)
+    if dense is None or dense.event_count > events_max or len(dense.block) > size_bytes_max:
+        return None
+    return _of_dense(dense, {"batch": None, "answer": answer.value, "ids": False, **fields}, answer, False)
 
 
 def _of_dense(dense: DenseColumns, header: dict[str, Any], answer: Answer, with_ids: bool) -> Publication:

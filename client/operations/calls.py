@@ -8,12 +8,19 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.client.batches.encoding import Batch, Publication, answer_of, publication_of
+from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
+from pubsub_cluster.client.batches.encoding import (
+    Batch,
+    Publication,
+    answer_of,
+    coalesced_publication,
+    publication_of,
+)
 from pubsub_cluster.client.batches.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.client.catalogue import CatalogueCalls, Listed
 from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity
@@ -310,7 +317,28 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         the cost per batch (64 suits batches of 1,000 events on two workers). Large arrays are not copied: do
         not modify them until their matches are yielded. A rejected batch raises its error and ends the
         stream.
+
+        A list is sent a fifth of `in_flight` at a time, and its batches with the same integer columns are
+        coalesced, so listeners see them under one batch id. Other iterables may block, so their batches are
+        sent as soon as they are produced.
         """
+        in_flight = max(1, in_flight)
+        if isinstance(batches, list | tuple) and in_flight >= PARTS_IN_FLIGHT:
+
+            async def again(batch: Batch) -> Matches:
+                publication = await self._publication(batch, answer, ids, None, None, valid_until)
+                reply = await self._session.ask(_PUBLISH, publication.fields, publication.buffers)
+                return _matches(reply, publication)
+
+            publisher = BatchPublisher(
+                lambda batch: self._publication(batch, answer, ids, None, None, valid_until),
+                lambda stack: self._coalesce(stack, answer, ids, valid_until),
+                again,
+            )
+            async with aclosing(publish_list(self._session, batches, in_flight, publisher)) as found:
+                async for matches in found:
+                    yield report_refused(matches, strict)
+            return
         sent: deque[Publication] = deque()
 
         async def send(batch: Batch) -> Request:
@@ -319,7 +347,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
             return await self._session.send(Op.PUBLISH, publication.fields, publication.buffers)
 
         senders = (partial(send, batch) for batch in batches)
-        async with aclosing(ask_in_order(self._session, senders, max(1, in_flight))) as finished:
+        async with aclosing(ask_in_order(self._session, senders, in_flight)) as finished:
             async for request in finished:
                 yield report_refused(_matches(await self._session.wait(request), sent.popleft()), strict)
 
@@ -376,6 +404,16 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls
         if valid_until is not None:
             fields["valid_until"] = _timestamp("valid_until", validity_us("valid_until", valid_until))
         return publication_of(batch, answer_of(answer), ids, fields, *self._limits)
+
+    async def _coalesce(
+        self, batches: Sequence[Batch], answer: AnswerName, ids: bool, valid_until: Validity | None
+    ) -> Publication | None:
+        """Coalesce batches if the options allow it; retained events must keep their own batch id."""
+        if answer == "none" or ids or valid_until is not None:
+            return None
+        return coalesced_publication(
+            batches, answer_of(answer), self._batch_fields(None), *await self._catalogue.batch_limits()
+        )
 
     def _batch_fields(self, batch_id: str | None) -> dict[str, Any]:
         self._batch_count += 1

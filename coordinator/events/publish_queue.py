@@ -32,6 +32,7 @@ SMALL_EVENTS_MAX = 64
 SMALL_SIZE_BYTES_MAX = 64 << 10
 GROUP_EVENTS_MAX = 512
 GROUP_COLUMNS_VALUES_MAX = 384 << 10
+"""Also applies to one publication, since clients may coalesce too (`client.batches.coalescing`)."""
 WAITING_MAX = 4_096
 WAITING_SIZE_BYTES_MAX = 32 << 20
 OWN_SHARE = 0.5  # fraction of both limits open to a publisher that is already queued

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Sequence
 from functools import lru_cache
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -71,7 +72,7 @@ def dense_columns(columns: dict[Any, Any], size_bytes_max: int) -> DenseColumns 
     if not event_count or wide_bytes > size_bytes_max:
         return None
     if wide_bytes >= NARROW_FROM_BYTES and _are_integers(values):
-        return _narrow(tuple(columns), values, event_count)
+        return _narrow(tuple(columns), [values], event_count)
     types = tuple([_TYPES.get(value.dtype) for value in values])
     if None in types:
         return None
@@ -85,6 +86,34 @@ def dense_columns(columns: dict[Any, Any], size_bytes_max: int) -> DenseColumns 
     return DenseColumns(event_count, *texts, block)
 
 
+def coalesced_columns(batches: Sequence[Any], size_bytes_max: int) -> DenseColumns | None:
+    """Concatenate batches that have the same integer columns.
+
+    Parameters
+    ----------
+    batches : sequence of Batch
+    size_bytes_max : int
+        Of all values, at eight bytes each.
+
+    Returns
+    -------
+    DenseColumns or None
+        None when one of them is no such batch, or they exceed `size_bytes_max` together.
+    """
+    if set(map(type, batches)) != {dict} or not batches[0]:
+        return None
+    names = tuple(batches[0])
+    rows = [list(batch.values()) for batch in batches]
+    for batch, values in zip(batches, rows, strict=True):
+        alike = tuple(batch) == names and set(map(type, values)) == _ARRAYS and _are_integers(values)
+        if not alike or not _event_count(values):
+            return None
+    event_count = sum([len(values[0]) for values in rows])
+    if not NARROW_FROM_BYTES <= event_count * _ITEM_BYTES * len(names) <= size_bytes_max:
+        return None
+    return _narrow(names, rows, event_count)
+
+
 def _event_count(values: list[npt.NDArray[Any]]) -> int:
     """Return the columns' common length, or 0 if they differ or are not one-dimensional."""
     shapes = set(map(_shape_of, values))
@@ -95,17 +124,43 @@ def _are_integers(values: list[npt.NDArray[Any]]) -> bool:
     return _INTEGERS.issuperset(set(map(_dtype_of, values)))
 
 
-def _narrow(names: tuple[Any, ...], values: list[npt.NDArray[Any]], event_count: int) -> DenseColumns | None:
-    """Encode integer columns in the narrowest type that fits this and recent batches."""
-    wide = np.concatenate(values, out=_scratch(event_count * len(names)))
-    name, dtype = _SIGNED[_choose_width(names, _narrowest(wide))]
+def _narrow(
+    names: tuple[Any, ...], rows: list[list[npt.NDArray[Any]]], event_count: int
+) -> DenseColumns | None:
+    """Encode integer columns in the narrowest type that fits this and recent batches.
+
+    `rows` holds the columns of each batch, with `event_count` events in total.
+    """
+    lately = _last_width(names)
+    block, fitting = _block_of(names, rows, event_count, lately)
+    taken = _choose_width(names, fitting)
+    if taken != lately:
+        block, _ = _block_of(names, rows, event_count, taken)
+    name, dtype = _SIGNED[taken]
     texts = _texts(names, (name,) * len(names), event_count, dtype.itemsize)
-    if texts is None:
-        return None
-    padding = -(event_count * dtype.itemsize) % _ITEM_BYTES // dtype.itemsize
-    block = np.zeros((len(names), event_count + padding), dtype)
-    np.copyto(block[:, :event_count], wide.reshape(len(names), event_count), casting="unsafe")
-    return DenseColumns(event_count, *texts, block.tobytes())
+    return None if texts is None else DenseColumns(event_count, *texts, block)
+
+
+def _block_of(
+    names: tuple[Any, ...], rows: list[list[npt.NDArray[Any]]], event_count: int, fitting: int
+) -> tuple[bytes, int]:
+    """Encode the columns as type ``_SIGNED[fitting]``; also return the narrowest index that fits."""
+    dtype = _SIGNED[fitting][1]
+    filled = -(event_count * dtype.itemsize) % _ITEM_BYTES // dtype.itemsize
+    size_bytes = len(names) * (event_count + filled) * dtype.itemsize
+    block = _scratch("block", -(-size_bytes // _ITEM_BYTES)).view(dtype)[
+        : len(names) * (event_count + filled)
+    ]
+    block = block.reshape(len(names), event_count + filled)
+    block[:, event_count:] = 0
+    first, needed = 0, 0
+    for values in rows:  # one batch at a time, to stay in cache
+        stop = first + len(values[0])
+        wide = np.concatenate(values, out=_scratch("wide", (stop - first) * len(names)))
+        needed = max(needed, _narrowest(wide))
+        np.copyto(block[:, first:stop], wide.reshape(len(names), stop - first), casting="unsafe")
+        first = stop
+    return block.tobytes(), needed
 
 
 def _narrowest(wide: npt.NDArray[np.int64]) -> int:
@@ -116,6 +171,12 @@ def _narrowest(wide: npt.NDArray[np.int64]) -> int:
         low, high = int(wide.min()), max(int(wide.max()), 0)  # -128 fits eight bits
     bits = max((~low).bit_length(), high.bit_length()) + 1 if low < 0 else high.bit_length() + 1
     return (bits > 8) + (bits > 16) + (bits > 32)
+
+
+def _last_width(names: tuple[Any, ...]) -> int:
+    """Return the `_SIGNED` index last used for these columns."""
+    known: dict[Any, tuple[int, int]] = _kept.__dict__.setdefault("types", {})
+    return known.get(names, (0, 0))[0]
 
 
 def _choose_width(names: tuple[Any, ...], fitting: int) -> int:
@@ -130,11 +191,12 @@ def _choose_width(names: tuple[Any, ...], fitting: int) -> int:
     return taken
 
 
-def _scratch(count: int) -> npt.NDArray[np.int64]:
+def _scratch(use: str, count: int) -> npt.NDArray[np.int64]:
     """Return a thread-local int64[count] buffer; allocating one costs more than filling it."""
-    kept: npt.NDArray[np.int64] | None = getattr(_kept, "wide", None)
+    kept: npt.NDArray[np.int64] | None = getattr(_kept, use, None)
     if kept is None or len(kept) < count:
-        kept = _kept.wide = np.empty(count, np.int64)
+        kept = np.empty(count, np.int64)
+        setattr(_kept, use, kept)
     return kept[:count]
 
 
