@@ -12,6 +12,7 @@ from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
 from pubsub_cluster.coordinator.activity.ledger import Ledger
+from pubsub_cluster.coordinator.activity.load import LoadMeter
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
@@ -181,6 +182,7 @@ class Components:
             refusals=self.refusals,
             delivery=self.delivery,
         )
+        self.load = LoadMeter(lambda: resources.own_counters()["events_matched"])
         self.publishing: PublishHandler = PublishHandler(
             resources=self.resources,
             frontend=self.frontend,
@@ -248,6 +250,7 @@ class Components:
                 "publish": self.ledger.latency.to_json(),
                 "change": self.change_handler.latency.to_json(),
             },
+            "coordinator_load": self.load.status(),
             "refusals": self.refusals.status(),
             "http": None if self.gateway is None else self.gateway.status,
             "watchdog": self.watchdog.status(),

@@ -3,7 +3,7 @@
 It runs in one thread; the two commit threads (change log and outbox) report through its poller. `components`
 constructs what the loop drives, and `routing` picks each request's handler.
 
-Reading order: `run`, `_serve_once`, `_on_worker`, `carry_out`; then `coordinator.handlers.publish`.
+Reading order: `run`, `_serve_once`, `_on_page`, `carry_out`; then `coordinator.handlers.publish`.
 """
 
 from __future__ import annotations
@@ -206,6 +206,7 @@ class Coordinator:
         """Run periodic work."""
         parts = self.parts
         parts.ledger.settle()
+        parts.load.tick(now_s)
         self.carry_out(parts.scheduler.tick(now_s))
         if not parts.publishing.is_in_use(now_s):
             rows = parts.registry.catalogue.counts().rows

@@ -20,7 +20,19 @@ def headline(status: dict[str, Any]) -> list[str]:
     workers = status["workers"]
     ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"
     first = f"{verdict.upper()}  {ready}, up {timedelta(seconds=int(status['uptime_s']))}"
-    return [first, *open_port_warning(status), *(f"  ! {printable(problem)}" for problem in problems)]
+    notes = [*open_port_warning(status), *bottleneck_note(status)]
+    return [first, *notes, *(f"  ! {printable(problem)}" for problem in problems)]
+
+
+def bottleneck_note(status: dict[str, Any]) -> list[str]:
+    """Return the lines that say that the coordinator limits throughput, if it does."""
+    load = status.get("coordinator_load", {})
+    if not load.get("is_bottleneck"):
+        return []
+    return [
+        f"NOTE     The coordinator is the bottleneck: it uses {load['busy_share']:.0%} of a core.",
+        "         More workers will not help. Publish larger batches, or use SharedIndex.",
+    ]
 
 
 def open_port_warning(status: dict[str, Any]) -> list[str]:
