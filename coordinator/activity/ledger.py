@@ -6,6 +6,7 @@ sees a figure that lacks an answered batch.
 
 from __future__ import annotations
 
+import logging
 from collections import defaultdict
 from dataclasses import dataclass
 from itertools import groupby
@@ -24,6 +25,7 @@ from pubsub_cluster.system.histogram import LatencyHistogram
 
 HELD_SIZE_BYTES_MAX = 4 << 20
 """Payloads and results that may wait for the timer."""
+log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -72,9 +74,12 @@ class Ledger:
         finished, self._finished, self._size_bytes = self._finished, [], 0
         count.set("notifications_sent", self.delivery.sent)
         count.set("notifications_dropped", self.delivery.dropped)
-        self._count([batch for batch, _, _ in finished])
-        self._sample(finished)
-        self.activity.add(finished)
+        try:
+            self._count([batch for batch, _, _ in finished])
+            self._sample(finished)
+            self.activity.add(finished)
+        except Exception:  # statistics must never stop the cluster
+            log.exception("could not record %d batches", len(finished))
 
     def _count(self, batches: list[OpenBatch]) -> None:
         errors = [error for batch in batches for error in batch.refused.values()]

@@ -6,7 +6,6 @@ request for them and are dropped when the requests stop, so they cost nothing wh
 
 from __future__ import annotations
 
-import logging
 import time
 from collections import deque
 from typing import Any, TypeVar
@@ -22,7 +21,6 @@ from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
 MARKS_MAX = 1_000
 TAIL_IDLE_S = 5.0
-log = logging.getLogger("pubsub_cluster.coordinator")
 _Watched = TypeVar("_Watched", History, Tail)
 
 
@@ -53,10 +51,7 @@ class ActivityRecorder:
             events = batch.event_count - len(batch.refused)
             self._cluster.add(int(now_s), events, batch.match_count, latencies_s)
             if self._histories or self._tails:
-                try:
-                    self._add_by_tenant(batch, answered, latencies_s, now_s)
-                except Exception:  # watching must never stop the cluster
-                    log.exception("could not record batch %s", batch.group[0].key)
+                self._add_by_tenant(batch, answered, latencies_s, now_s)
 
     def _add_by_tenant(
         self, batch: OpenBatch, answered: Answered, latencies_s: list[float], now_s: float

@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 COUNTED_MAX = 1 << 25
+SECOND_MAX = (1 << 32) - 1
 LOOKED_AT = 1 << 16  # counters scanned per block
 
 
@@ -42,7 +43,7 @@ class MatchCounters:
         self._is_used = True
         places, _ = self._places(handles)
         np.add.at(self._counts, places, np.uint64(1))
-        self._last_s[places] = second
+        self._last_s[places] = min(max(second, 0), SECOND_MAX)  # an injected clock can have any time
 
     def of(self, handles: npt.NDArray[np.uint64]) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:
         """Return the matches of subscriptions, and when they matched last.

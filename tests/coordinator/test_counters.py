@@ -51,6 +51,13 @@ def test_matches_are_counted_for_the_newest_subscriptions(
         assert len(set(most)) == len(most)
 
 
+@pytest.mark.parametrize(("second", "stored"), [(-(1 << 43), 0), (1 << 43, (1 << 32) - 1)])
+def test_times_of_an_injected_clock_are_clamped(second, stored):
+    counters, handles = MatchCounters(lambda: 100), np.array([7], np.uint64)
+    counters.add(handles, second)
+    assert [one.tolist() for one in counters.of(handles)] == [[1], [stored]]
+
+
 NUMBERS = st.sets(st.integers(0, 69), max_size=8)
 
 
