@@ -24,7 +24,6 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
-from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
@@ -111,7 +110,13 @@ class TaskMatcher:
             matched = Matched(*catalogue.results.merge(source.results, source.event_count))
         matched = matched or self._match_batch(task, catalogue, may_send)
         if len(matched.rows) > self._matches_max:
-            raise too_many_matches(len(matched.rows), self._matches_max)
+            raise LimitError(
+                "the batch produces too many matches",
+                seen=len(matched.rows),
+                limit=self._matches_max,
+                remedy="Publish fewer events at a time.",
+                limit_name="matches_per_batch_max",
+            )
         return matched
 
     def patterns(self, task: wire.Task) -> PatternUse:
