@@ -200,8 +200,6 @@ def _replies(batch: OpenBatch) -> Answered:
     result, group = batch.result, batch.group
     directory = results.directory_of(result, len(group))
     batch.match_count = directory[0]
-    # The reply cache keeps bodies, and a view would keep those of other publications alive.
-    bodies = memoryview(result) if len(group) == 1 else result
     answered: Answered = []
     at, first = 1, 0
     for publication in group:
@@ -222,7 +220,9 @@ def _replies(batch: OpenBatch) -> Answered:
             answered.append((publication, Reply({}, error=_too_large(max(sizes), id_bytes))))
             continue
         members = _MEMBERS % (event_count, batch.generation, batch.version, match_count, refused)
-        body = bodies[start : start + (sum(sizes) + 7 & ~7)]
+        size_bytes = sum(sizes) + 7 & ~7
+        # The reply cache counts only the body, and a view keeps the whole result alive.
+        body = (memoryview(result) if 2 * size_bytes > len(result) else result)[start : start + size_bytes]
         answered.append((publication, Reply({}, (body,), members=members, sizes=sizes)))
     return answered
 

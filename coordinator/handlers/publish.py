@@ -137,7 +137,9 @@ class PublishHandler:
         catalogue, version = self.registry.catalogue, self.registry.version
         counts, plan = catalogue.counts(), plan_of(group, catalogue)
         source: Source
-        if len(group) == 1 and first.form.is_one_row and line is None and first.tenant == DEFAULT_TENANT:
+        is_one_event = len(group) == 1 and first.form.is_one_row and line is None
+        # Slow tasks run in forks, whose number only the chunks limit.
+        if is_one_event and first.tenant == DEFAULT_TENANT and not scheduler.slow_batches:
             source = OneEvent(first.form.format, bytes(first.buffers[1]))
             chunk_idx, event_count, shares_scan = None, 1, False
         else:
