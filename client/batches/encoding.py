@@ -12,7 +12,7 @@ import orjson
 from pubsub_cluster.language.errors import CallerError, EventError, LimitError
 from pubsub_cluster.protocol.batch.dense import DenseColumns, coalesced_columns, dense_columns
 from pubsub_cluster.protocol.batch.inputs import payload_of as payload_of
-from pubsub_cluster.protocol.batch.payload import single_document
+from pubsub_cluster.protocol.batch.payload import single_document, trimmed_to
 from pubsub_cluster.protocol.messages import PACKED_SIZE_BYTES_MAX, Answer, Buffer, packed
 
 Batch: TypeAlias = Any
@@ -89,7 +89,7 @@ def publication_of(
         if dense is not None:
             _check_size(dense.event_count, events_max, len(dense.block), size_bytes_max)
             return _of_dense(dense, header, answer, with_ids)
-    payload = payload_of(batch)
+    payload = trimmed_to(payload_of(batch), size_bytes_max)
     header["batch"] = payload.header
     size_bytes = payload.size_bytes
     _check_size(payload.header["event_count"], events_max, size_bytes, size_bytes_max)

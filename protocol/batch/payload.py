@@ -21,7 +21,7 @@ import io
 import sys
 from array import array
 from collections.abc import Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -200,13 +200,25 @@ def _lines_in_place(document: bytes) -> Payload | None:
     if size < _IN_PLACE_SIZE_BYTES_MIN or not _is_json(document[: document.find(b"\n") + 1]):
         return None
     data = np.frombuffer(document, np.uint8)
-    starts = np.flatnonzero(data[:-1] == ord("\n")) + 1
+    is_line_end = data[:-1] == ord("\n")
+    if np.count_nonzero(is_line_end) > DEFAULT_LIMITS.events_per_batch_max:
+        return None  # they may be blank lines, and an index of each would take eight times their size
+    starts = np.flatnonzero(is_line_end) + 1
     if not (data[starts] == ord("{")).all():
         return None
     offsets = np.concatenate(([0], starts, [size]), dtype="<i8").tobytes()
     if size + len(offsets) > DEFAULT_LIMITS.batch_size_bytes_max:
         return None  # it may fit without its line ends
     return Payload({"format": "json", "event_count": len(starts) + 1}, [offsets, document], {})
+
+
+def trimmed_to(payload: Payload, size_bytes_max: int) -> Payload:
+    """Return a payload of JSON without its line ends if it is too large with them; others as they are."""
+    if payload.header["format"] != "json" or payload.size_bytes <= size_bytes_max:
+        return payload
+    offsets, data = np.frombuffer(payload.buffers[0], "<i8").tolist(), bytes(payload.buffers[1])
+    lines = [data[start:stop].strip() for start, stop in pairwise(offsets)]
+    return _rows_payload("json", lines, dict(payload.refused))
 
 
 def payload_from_columns(columns: Any) -> Payload:

@@ -22,7 +22,7 @@ from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.language.errors import CallerError, PubSubError
 from pubsub_cluster.language.tenants import DEFAULT_TENANT, check_label
 from pubsub_cluster.protocol.batch import Payload, check_payload
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.paths import default_data_dir
 from pubsub_cluster.workers.precompile import run_matching_kernels
 
@@ -137,6 +137,7 @@ class SharedIndex:
             limits = self._view(monotonic_ns()).limits
 
         def match(payload: Payload) -> Matches:
+            payload = trimmed_to(payload, limits.batch_size_bytes_max)
             check_payload(payload.header, payload.buffers, limits)
             if self._units.pending:
                 self._units.look_at(payload)
