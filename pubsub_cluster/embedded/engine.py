@@ -50,7 +50,7 @@ from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.preview.report import Preview
 from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.batch.recent import decode_sample
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
 
@@ -259,6 +259,7 @@ class Engine:
 
     def _publish(self, payload: Payload, at: int | None, ids: bool) -> Matches:
         table = self._table
+        payload = trimmed_to(payload, table.limits.batch_size_bytes_max)
         check_payload(payload.header, payload.buffers, table.limits)
         if self._units.pending:
             self._units.look_at(payload)

@@ -10,7 +10,7 @@ from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.batch import Payload, check_payload
-from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
@@ -99,7 +99,6 @@ class Matcher:
                 self._recover_from(error)
                 raise
         payload = payload_from_documents(format, [document])
-        payload = trimmed_to(payload, self._table.limits.batch_size_bytes_max)
         check_payload(payload.header, payload.buffers, self._table.limits)
         _, rows, refused = self.match_batch(payload, now_us)
         if refused:
