@@ -408,7 +408,7 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
 def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_waiting() -> None:
     """Live listeners are told after the record went to the disk; what goes wrong there answers the batch."""
     resources = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
-    desk = with_only(PublishHandler, resources=resources)
-    desk.kept(7, None)
-    desk.kept(8, StoreError("no room"))
-    assert not desk._awaiting_commit
+    handler = with_only(PublishHandler, resources=resources, batches=SimpleNamespace(clock=None))
+    handler.kept(7, None)
+    handler.kept(8, StoreError("no room"))
+    assert not handler._awaiting_commit
