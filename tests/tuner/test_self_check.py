@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.coordinator.events.open_batch import OpenBatch
 from pubsub_cluster.coordinator.tuning.self_check import MATCHES_MAX, SelfCheck
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
@@ -90,10 +91,9 @@ def test_nothing_is_checked_of_an_empty_batch_or_an_endless_answer() -> None:
     counts = CatalogueCounts(*[0] * len(CatalogueCounts._fields))
 
     def batch(event_count: int, match_count: int) -> Any:
-        merged = SimpleNamespace(offsets=np.array([0, match_count]), rows=np.zeros(match_count, np.int32))
-        catalogue = SimpleNamespace(name="segment")
-        known = {"version": 1, "now_us": 0, "counts": counts, "catalogue": catalogue, "refused": {}}
-        return SimpleNamespace(event_count=event_count, merged=merged, **known)
+        result = np.array([match_count, 0, match_count]).tobytes() + bytes(4 * match_count)
+        catalogue = SimpleNamespace(name="segment", columns=SimpleNamespace(handle=np.zeros(1, np.uint64)))
+        return OpenBatch([], event_count, 0, 1, counts, 0, None, catalogue, result=result)
 
     check = SelfCheck(row_count=10)
     assert check.pick(batch(0, 0), 10.0) is None
