@@ -1,4 +1,4 @@
 """The worker process and the matching engine that it runs.
 
-Start with `loop`, then `matching.engine`.
+Start with `loop`, then `tasks` and `matching.engine`.
 """

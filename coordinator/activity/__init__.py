@@ -1,1 +1,1 @@
-"""Recent traffic, for the `history` and `tail` requests. Start at `recorder`."""
+"""Statistics of recent traffic, kept off the request path. Start at `ledger`."""

@@ -1,4 +1,4 @@
-"""Merges matches and turns them into notifications for each owner.
+"""Turns matches into notifications for each owner.
 
 Start with `notifications`.
 """

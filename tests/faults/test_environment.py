@@ -277,9 +277,9 @@ def test_nothing_but_validity_looks_at_the_wall_clock() -> None:
                 if isinstance(node, ast.Attribute) and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(ROOT)}: {ast.unparse(node)}")
     # The others tell operators since when is counted, and when statistics were imported.
-    modules = ("server", "storage/clock", "storage/clock", "storage/statistics_file")
+    modules = ("components", "storage/clock", "storage/clock", "storage/statistics_file")
     expected = [f"coordinator/{module}.py: time.time_ns" for module in modules]
     # Tokens expire across restarts, and the console's charts show the time of day.
-    others = ("access/accounts", "access/control", "activity/recorder")
+    others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])
