@@ -76,7 +76,7 @@ def measure(name: str, size: int, tenant: str | None, is_quick: bool) -> list[re
             index.match_many(b"\n".join(events[first : first + BATCH_EVENTS]))
         await_generation(owner)
         rest(owner)
-        engine.publish(b"\n".join(events))
+        engine.publish(b"\n".join(events[:BATCH_EVENTS]))
         engine.rebuild()
         if any(index.match(event) != engine.match(event) for event in events):
             raise AssertionError(f"{name}: SharedIndex and Engine give different ids")
