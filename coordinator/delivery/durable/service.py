@@ -329,7 +329,7 @@ class DurableService:
     def status(self, tenant: str | None = None) -> dict[str, Any]:
         """Return the status of one tenant or of all, listing the largest backlogs first."""
         chosen = self.outbox.receivers if tenant is None else self.outbox.receivers.of_tenant(tenant)
-        receivers = sorted(chosen, key=lambda one: -one.waiting_count)
+        receivers = sorted((one for one in chosen if one.is_open), key=lambda one: -one.waiting_count)
         shown = [
             {
                 "tenant": tenant_of(one.owner),

@@ -412,3 +412,10 @@ def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_wai
     handler.kept(7, None)
     handler.kept(8, StoreError("no room"))
     assert not handler._awaiting_commit
+
+
+def test_status_lists_a_receiver_only_once_it_takes_notifications(bench: Bench) -> None:
+    assert bench.desk.listen(b"c", "r", "ann", "a", 10) is None
+    assert bench.publish("b1", 10) == 0 and bench.desk.status()["count"] == 0
+    bench.until(lambda: bool(bench.replies))
+    assert bench.desk.status()["count"] == 1 and bench.publish("b2", 11) > 0
