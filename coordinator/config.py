@@ -78,8 +78,9 @@ class ClusterConfig:
         Seconds after which a frozen child process of any kind is replaced. An idle worker that runs but sends
         no heartbeat is replaced after the larger of this value and `task_timeout_s`.
     self_check_rows : int
-        Number of subscriptions against which one live event per second is rechecked by brute force, at low
-        priority; 0 disables the check. Mismatches are logged and shown by ``status``.
+        Number of subscriptions against which a live event is rechecked by brute force; 0 disables the check.
+        It runs at low priority, at most once a second, and uses about 1 % of a CPU per 250 subscriptions.
+        Mismatches are logged and shown by ``status``.
     retained_events_max, retained_bytes_max : int
         Limits on the number and total bytes of events retained in memory for new subscriptions
         (``valid_until``). The oldest events are dropped first.

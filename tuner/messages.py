@@ -97,7 +97,8 @@ class Sample(msgspec.Struct, tag="sample", frozen=True):
 class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
     """Tuner: the chunk is free; `event_count` events were added and the sample holds `held_count`.
 
-    `checked_rows` and `differences` are the result of the self-check, if one was requested.
+    `checked_rows` and `differences` are the result of the self-check, if one was requested, and
+    `check_cpu_s` is its cost.
     """
 
     chunk_idx: int
@@ -105,6 +106,7 @@ class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
     held_count: int
     checked_rows: int = 0
     differences: list[Difference] = []
+    check_cpu_s: float = 0.0
 
 
 class ReaderReport(msgspec.Struct, frozen=True):

@@ -182,18 +182,20 @@ class TunerLoop:
 
     @fault_point("tuner.sample")
     def _sample(self, lent: wire.Sample) -> None:
-        event_count, checked_rows = 0, 0
+        event_count, checked_rows, cpu_s = 0, 0, 0.0
         differences: list[wire.Difference] = []
         try:
             header, buffers = self._slab.read(lent.chunk_idx)
             event_count = self._events.add(header, buffers)
             if lent.check is not None:
+                started_s = time.thread_time()
                 with TimeSlice(CHECK_S_MAX), contextlib.suppress(OutOfTime):
                     checked_rows, differences = self._check(Payload(header, list(buffers), {}), lent.check)
+                cpu_s = time.thread_time() - started_s
         except PubSubError as error:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
-        self._send(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences))
+        self._send(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s))
 
     def _sample_reports(self, reports: list[wire.ReaderReport]) -> None:
         event_count = 0

@@ -157,7 +157,7 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
       b_min                minimum subscriptions to keep a hash table
       rp_min               minimum subscriptions to create a hash table
       retune_interval_s    minimum seconds between rebuilds caused only by new statistics
-      self_check_rows      subscriptions checked against one event per second (0: off)
+      self_check_rows      subscriptions that a sampled event is checked against (0: off)
       multicast_threshold  minimum fraction of interested members for multicast
       multicast_groups     maximum number of multicast groups (0: off)
       tree                 accepted for compatibility; has no effect (see `start --engine s-tree`)

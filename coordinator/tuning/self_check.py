@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from pubsub_cluster.coordinator.events.open_batch import OpenBatch
 
 INTERVAL_S = 1.0
+CPU_SHARE, CPU_SHARE_ROWS = 0.01, 250
+"""Checks are spaced to use this share of one CPU, and proportionally more for more rows."""
 KEPT_DIFFERENCES = 16
 MATCHES_MAX = 100_000
 """Events with more matches are not checked, to bound the message size."""
@@ -31,7 +33,7 @@ class SelfCheck:
     Attributes
     ----------
     row_count : int
-        Subscriptions that one event a second is compared with; 0: none. May be set at any time.
+        Subscriptions that a checked event is compared with; 0: none. May be set at any time.
     checks, rows, differences : int
         Totals since start-up.
     """
@@ -41,11 +43,12 @@ class SelfCheck:
     rows: int = 0
     differences: int = 0
     _at_s: float = 0.0
+    _interval_s: float = INTERVAL_S
     _kept: deque[dict[str, Any]] = field(default_factory=lambda: deque(maxlen=KEPT_DIFFERENCES))
 
     def pick(self, batch: OpenBatch, now_s: float) -> Check | None:
         """Return the answer to an event of a batch, if it is time to check one."""
-        if not self.row_count or not batch.result or now_s - self._at_s < INTERVAL_S:
+        if not self.row_count or not batch.result or now_s - self._at_s < self._interval_s:
             return None
         if not batch.event_count:
             return None
@@ -63,6 +66,9 @@ class SelfCheck:
 
     def on_sample(self, message: SampleTaken) -> None:
         """Count a check; a difference is an alarm."""
+        if message.check_cpu_s:
+            share = CPU_SHARE * max(1.0, self.row_count / CPU_SHARE_ROWS)
+            self._interval_s = max(INTERVAL_S, message.check_cpu_s / share)
         if not message.checked_rows:
             return
         self.checks += 1

@@ -21,7 +21,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from pubsub_cluster.tuner import self_check
-from pubsub_cluster.tuner.messages import Check
+from pubsub_cluster.tuner.messages import Check, SampleTaken
 from pubsub_cluster.tuner.self_check import PAUSE_S, PAUSES_S_MAX, ROWS_PER_PAUSE, check_event
 from tests.support.clusters import next_generation, wait_until
 from tests.support.matching_cases import Case
@@ -86,15 +86,26 @@ def test_a_layout_that_lies_is_an_alarm() -> None:
         assert wrong["subscription"] in {"s1", "s6"} and wrong["event"]["a"] in ([1], [6])
 
 
-def test_nothing_is_checked_of_an_empty_batch_or_an_endless_answer() -> None:
-    """The first once ended the coordinator."""
+def batch(event_count: int, match_count: int) -> Any:
     counts = CatalogueCounts(*[0] * len(CatalogueCounts._fields))
+    result = np.array([match_count, 0, match_count]).tobytes() + bytes(4 * match_count)
+    catalogue = SimpleNamespace(name="segment", columns=SimpleNamespace(handle=np.zeros(1, np.uint64)))
+    return OpenBatch([], event_count, 0, 1, counts, 0, None, catalogue, result=result)
 
-    def batch(event_count: int, match_count: int) -> Any:
-        result = np.array([match_count, 0, match_count]).tobytes() + bytes(4 * match_count)
-        catalogue = SimpleNamespace(name="segment", columns=SimpleNamespace(handle=np.zeros(1, np.uint64)))
-        return OpenBatch([], event_count, 0, 1, counts, 0, None, catalogue, result=result)
 
+@pytest.mark.parametrize(
+    ("row_count", "cpu_s", "interval_s"), [(250, 0.001, 1), (250, 0.08, 8), (10, 0.08, 8), (1_000, 0.08, 2)]
+)
+def test_checks_are_spaced_by_their_cost(row_count: int, cpu_s: float, interval_s: float) -> None:
+    check = SelfCheck(row_count)
+    assert check.pick(batch(1, 3), 100.0) is not None
+    check.on_sample(SampleTaken(0, 1, 1, check_cpu_s=cpu_s))  # also if it ran out of time
+    check.on_sample(SampleTaken(0, 1, 1))  # a sample without a check
+    assert check.pick(batch(1, 3), 99.9 + interval_s) is None
+    assert check.pick(batch(1, 3), 100.1 + interval_s) is not None
+
+
+def test_nothing_is_checked_of_an_empty_batch_or_an_endless_answer() -> None:
     check = SelfCheck(row_count=10)
     assert check.pick(batch(0, 0), 10.0) is None
     assert check.pick(batch(1, MATCHES_MAX + 1), 10.0) is None
