@@ -36,8 +36,7 @@ from pubsub_cluster.system.memory import keep_memory
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
-TICK_MS = 100
-TIMER_INTERVAL_S = 0.05  # of periodic work while requests arrive
+TICK_MS = 100  # the interval of periodic work
 DRAIN_S_MAX = 5.0  # time allowed to finish accepted requests on stop
 # Most objects are long-lived, and a full collection takes 70 ms at a million rows, so scan each at most
 # twice. Keep young collections small: 2,000 objects take 0.7 ms.
@@ -171,7 +170,7 @@ class Coordinator:
         durable.work()
         self.carry_out(parts.building.epochs.work())
         if is_timer_due:
-            self._timers_due_s = now_s + TIMER_INTERVAL_S
+            self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
         parts.publishing.place_waiting(now_s)
         parts.backend.watch(
