@@ -18,7 +18,10 @@ from pubsub_cluster.shm.buffers.results import (
     TOO_LARGE,
 )
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int64, uintp
+
+PREFETCH_AHEAD = 16  # matches
 
 
 class ReplyColumns(NamedTuple):
@@ -154,6 +157,10 @@ def write_body(
     for event in range(first, stop):
         before = count
         for match in range(offsets[event], offsets[event + 1]):
+            ahead = int64(rows[min(match + PREFETCH_AHEAD, rows.shape[0] - 1)])
+            prefetch(columns.handle, ahead)
+            if kind == HANDLES_AND_IDS:
+                prefetch(columns.id_text, int64(columns.id_start[ahead]))
             row = int64(rows[match])
             if owner != ALL_OWNERS and columns.owner[row] != owner:
                 continue

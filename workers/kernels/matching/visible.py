@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from pubsub_cluster.language.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels.prefetch import prefetch
 
 ORDERED_MAX = 32
+PREFETCH_AHEAD = 16  # matches
 
 
 @kernel
@@ -44,6 +46,9 @@ def keep_visible(
             next_refused += 1
             first = stop
         for at in range(first, stop):
+            ahead = rows[min(at + PREFETCH_AHEAD, rows.shape[0] - 1)]
+            prefetch(removed_version, ahead)
+            prefetch(handle, ahead)
             row = rows[at]
             removed = removed_version[row]
             live = row < row_count and (removed == 0 or removed > version)
