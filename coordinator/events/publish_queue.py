@@ -134,6 +134,11 @@ class PublishQueue:
         """Return the number of queued publications."""
         return self._count
 
+    @property
+    def is_short(self) -> bool:
+        """Whether so little is waiting that a batch's fixed cost would outweigh matching it."""
+        return self._size_bytes < SMALL_SIZE_BYTES_MAX
+
     def add(self, publication: Publication) -> None:
         """Queue a publication.
 

@@ -116,7 +116,7 @@ class PublishHandler:
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity; reply with an error on failure."""
         waiting, scheduler = self.publish_queue, self.scheduler
-        while waiting and self.resources.slab.free_count and scheduler.has_room:
+        while waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
             if scheduler.slow_batches:  # their publishers wait for them, or they would take every chunk
                 slow = {self.batches.open[number].group[0].key[1] for number in scheduler.slow_batches}
                 group = waiting.take_except(slow)

@@ -313,17 +313,27 @@ class Scheduler(Generations):
                 batch.waiting.add(shard_idx)
                 queue.append(batch.work.line, batch.batch_no)
 
-    @property
-    def has_room(self) -> bool:
-        """Whether a batch from `PublishQueue` would run now or be next in its line.
+    def has_room(self, is_short: bool = False) -> bool:
+        """Return whether a batch from `PublishQueue` would run now or be next in its line.
 
-        Only one is queued at a time, so that the remaining publications coalesce further.
+        Only one is queued at a time, so that the remaining publications coalesce further. A short one does
+        not even take a worker's second slot behind another: it could not start sooner, and may grow.
         """
         pool, current = self.pool_manager.pool, self.current
         for shard_idx, queue in enumerate(pool.queues):
-            if None in queue or (not queue and pool.idlest(shard_idx, current) is None):
+            if None in queue:
                 return False
+            if not queue:
+                worker = pool.idlest(shard_idx, current)
+                if worker is None or (is_short and worker.running and self._runs_small_batch(worker)):
+                    return False
         return True
+
+    def _runs_small_batch(self, worker: Worker) -> bool:
+        for run in worker.running.values():
+            if self.batches[run.batch_no].work.line is None and run.batch_no not in self.slow_batches:
+                return True
+        return False
 
     def run_of(self, worker_idx: int, task_id: int) -> TaskAttempt | None:
         """Return the worker's attempt with this id, or None when it is stale."""

@@ -262,12 +262,28 @@ class Line:
 def test_publishers_take_turns() -> None:
     line = Line()
     flood = [line.publish("flood") for _ in range(8)]
-    assert line.scheduler.has_room, "large batches of others keep no group from its turn"
+    assert line.scheduler.has_room(is_short=True), "large batches of others keep no group from its turn"
     group = line.publish(None)
-    assert not line.scheduler.has_room, "one group that waits is enough"
+    assert not line.scheduler.has_room(), "one group that waits is enough"
     other = [line.publish("other") for _ in range(2)]
     answered = [line.answer() for _ in range(11)]
     assert answered == [*flood[:2], group, other[0], flood[2], other[1], *flood[3:]]
+
+
+def test_a_short_queue_waits_only_for_a_running_small_batch() -> None:
+    line = Line()
+    scheduler = line.scheduler
+    scheduler.workers[0].free_slots = [0, 1]
+    line.publish("large")
+    assert scheduler.has_room(is_short=True), "a stream of large batches must not starve it"
+    line.answer()
+    line.publish(None)
+    assert scheduler.has_room() and not scheduler.has_room(is_short=True)
+    line.answer()
+    assert scheduler.has_room(is_short=True)
+    line.publish(None)
+    scheduler.task_parked(0, line.running[0], 0.0)
+    assert scheduler.has_room(is_short=True), "a parked batch may take seconds"
 
 
 def test_who_had_had_a_turn_comes_first_after_a_death() -> None:

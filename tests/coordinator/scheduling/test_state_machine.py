@@ -184,7 +184,7 @@ class SchedulerMachine(RuleBasedStateMachine):
     @precondition(lambda self: len(self.open) < 6)
     @rule(is_group=st.booleans(), line=st.sampled_from([None, "a", "b"]), shares_scan=st.booleans())
     def publish(self, is_group: bool, line: str | None, shares_scan: bool) -> None:
-        had_room = self.scheduler.has_room
+        had_room = self.scheduler.has_room()
         queues = self.scheduler.pool_manager.pool.queues
         nobody_waited, no_group_waited = not any(queues), not any([None in queue for queue in queues])
         counts = (len(self.answered),)
