@@ -8,16 +8,15 @@ import time
 from pubsub_cluster.embedded.interpreter import MatchedRows
 from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
-from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
-from pubsub_cluster.workers.matching.pieces import match_in_pieces
-from pubsub_cluster.workers.matching.visibility import Visibility
+from pubsub_cluster.workers.delta.pairs import too_many_matches
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION
 
 log = logging.getLogger("pubsub_cluster.engine")
 
@@ -40,9 +39,8 @@ class Index:
 
     def _open_catalogue(self) -> None:
         table = self._table
-        self._matcher = MatchEngine(table.reader, table.schema, table.limits)
+        self._matcher = VisibleEngine(table.reader, table.schema, table.limits)
         self._single = self._matcher.single_event_matcher(EMPTY_GENERATION)
-        self._visibility = Visibility(table.reader)
         self._attached, self._is_new = EMPTY_GENERATION, True
         self._removed_count = table.registry.removed_count
         self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
@@ -91,10 +89,14 @@ class Index:
             self._refresh()
         event = self._matcher.read_one(document, format, self._counts)
         try:
-            return self._single.match(event, self._counts, self._version, now_us)
+            rows = self._single.match(event, self._counts, self._version, now_us)
         except LimitError:
             if self._removed_count == table.registry.removed_count:
                 raise
+        else:
+            if len(rows) > self._matcher.matches_max:
+                raise too_many_matches(len(rows), self._matcher.matches_max)
+            return rows
         self.rebuild()  # as in `match`
         return self.match_document(format, document, now_us)
 
@@ -108,26 +110,12 @@ class Index:
         return rows
 
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
-        started_s, counts, version = time.thread_time(), self._counts, self._version
-
-        def read(piece: Payload) -> EventBatch:
-            return self._matcher.read(piece.header, piece.buffers, counts)
-
-        def visible(events: EventBatch) -> MatchResult:
-            keep = self._visibility.filter_for(events, counts, version, now_us)
-            return self._matcher.match_batch(events, self._attached, counts, version=version, keep=keep)
-
-        events = read(payload)
-        refused = events.refused
-        try:
-            offsets, rows, delta_us = visible(events)
-        except LimitError as error:
-            limit = self._table.limits.matches_per_batch_max
-            offsets, rows, delta_us = match_in_pieces(
-                lambda one, _: visible(read(one)), payload, error, limit
-            )
+        started_s = time.thread_time()
+        (offsets, rows, delta_us), refused = self._matcher.match_payload(
+            payload, self._attached, self._counts, self._version, now_us
+        )
         total_s = time.thread_time() - started_s
-        self._policy.measured(events.event_count, total_s, min(delta_us / 1e6, total_s))
+        self._policy.measured(len(offsets) - 1, total_s, min(delta_us / 1e6, total_s))
         return MatchedRows(offsets, rows, refused)
 
     def _refresh(self) -> None:

@@ -69,6 +69,16 @@ def test_limits_apply_to_one_event() -> None:
     assert engine.match({"a": 1}) == ["x", "z"]
 
 
+def test_subscriptions_outside_their_window_do_not_count_as_matches() -> None:
+    engine = Engine(limits=Limits(matches_per_batch_max=2))
+    engine.subscribe_many({"id": name, "expr": "a = 1", "valid_from": "2999-01-01"} for name in "xyz")
+    engine.subscribe("a = 1", id="s")
+    assert engine.match({"a": 1}) == ["s"]
+    assert engine.publish([{"a": 1}] * 2, ids=True).ids == ["s", "s"]
+    with pytest.raises(errors.LimitError, match="too many subscriptions"):
+        engine.publish([{"a": 1}] * 3)
+
+
 def test_validity_windows() -> None:
     engine = Engine(injected_clock=True)
     engine.subscribe("a = 1", id="s", valid_from=10, valid_until=20)

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 import numpy as np
 
 from pubsub_cluster.client.matches import Matches
+from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.tenants import prefix_of, tenant_key
@@ -19,11 +17,7 @@ from pubsub_cluster.shm.index.layout import attach_layout
 from pubsub_cluster.shm.index.state import IndexState, read_settings
 from pubsub_cluster.shm.segments.owner import Owner, SegmentName
 from pubsub_cluster.workers.delta.pairs import too_many_matches
-from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.matching.engine import MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.ids import RowIds
-from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
-from pubsub_cluster.workers.matching.visibility import Visibility
 
 
 class View:
@@ -49,14 +43,13 @@ class View:
         self.injected_clock = settings.injected_clock
         self._matches_max = self.limits.matches_per_batch_max
         self._document_bytes_max = self.limits.batch_size_bytes_max - 16  # a batch of one has two offsets
-        roomy = dataclasses.replace(self.limits, matches_per_batch_max=max(self._matches_max, CANDIDATES_MIN))
-        self._engine = MatchEngine(catalogue, self.schema, roomy)
+        self._engine = VisibleEngine(catalogue, self.schema, self.limits)
         if layout is not None:
             self._engine.attach_layout(
                 segments.layout, layout, layout.counts._replace(rows=segments.base_rows)
             )
         self._single = self._engine.single_event_matcher(segments.layout)
-        self._visibility = Visibility(catalogue)
+        self._tenants = self._engine.visibility.tenants
         self._handles = catalogue.columns.handle
         self._ids = RowIds(catalogue, len(prefix_of(tenant)))
         self._key = tenant_key(tenant)
@@ -67,7 +60,7 @@ class View:
     def advance(self, state: IndexState) -> None:
         """Take a record that names the same segments. Matching needs at least one."""
         self.state = state
-        self._has_tenants = self._visibility.tenants.follow(state.counts.owners) or bool(self._key)
+        self._has_tenants = self._tenants.follow(state.counts.owners) or bool(self._key)
 
     def take_delta_ns(self) -> int:
         """Return the time spent in the delta since the last call."""
@@ -86,7 +79,7 @@ class View:
         if not len(rows):
             return []
         if self._has_tenants:
-            rows = rows[self._visibility.tenants.of(rows) == self._key]
+            rows = rows[self._tenants.of(rows) == self._key]
         if len(rows) > self._matches_max:
             raise too_many_matches(len(rows), self._matches_max)
         return self._ids.of(rows)
@@ -94,26 +87,9 @@ class View:
     def match_payload(self, payload: Payload, now_us: int, ids: bool) -> Matches:
         """Match a checked payload; raises `LimitError` for too many matches."""
         segments, version, _, counts = self.state
-
-        def read(piece: Payload) -> EventBatch:
-            return self._engine.read(piece.header, piece.buffers, counts)
-
-        def visible(events: EventBatch) -> MatchResult:
-            if self._has_tenants:
-                events.set_tenants(self._keys.repeat(events.event_count))
-            keep = self._visibility.filter_for(events, counts, version, now_us)
-            return self._engine.match_batch(events, segments.layout, counts, version=version, keep=keep)
-
-        events = read(payload)
-        refused = events.refused
-        try:
-            offsets, rows, delta_us = visible(events)
-        except LimitError as error:
-            offsets, rows, delta_us = match_in_pieces(
-                lambda piece, _: visible(read(piece)), payload, error, self._matches_max
-            )
-        if len(rows) > self._matches_max:
-            raise too_many_matches(len(rows), self._matches_max)
+        (offsets, rows, delta_us), refused = self._engine.match_payload(
+            payload, segments.layout, counts, version, now_us, self._key if self._has_tenants else None
+        )
         self._single.delta_ns += 1_000 * delta_us
         return Matches(
             len(offsets) - 1,
