@@ -85,15 +85,15 @@ class Callers:
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
-        self._by_token: dict[str, Caller] = {}  # least recently used first
+        self._by_token: dict[str, Caller] = {}
 
     @contextlib.asynccontextmanager
     async def use(self, token: str, age_s_max: float = 0.0) -> AsyncIterator[Caller]:
         """Give a token's verified caller; raises `AuthenticationError` or `BusyError`."""
         if token not in self._by_token and len(self._by_token) >= CALLERS_MAX:
             await self._evict()
-        known = self._by_token.pop(token, None)
-        caller = self._by_token[token] = known or Caller(self._data_dir, token)
+        caller = self._by_token[token] = self._by_token.get(token) or Caller(self._data_dir, token)
+        caller.client.used_s = time.monotonic()
         caller.use_count += 1
         try:
             await caller.verify(age_s_max)
@@ -110,10 +110,10 @@ class Callers:
             await self._by_token.popitem()[1].close()
 
     async def _evict(self) -> None:
-        idle = next((token for token, caller in self._by_token.items() if caller.is_idle), None)
-        if idle is None:
+        idle = [(caller.client.used_s, token) for token, caller in self._by_token.items() if caller.is_idle]
+        if not idle:
             raise BusyError("too many tokens are in use at once", limit=CALLERS_MAX, remedy="Retry later.")
-        await self._by_token.pop(idle).close()
+        await self._by_token.pop(min(idle)[1]).close()
 
 
 async def _current_caller(request: Request) -> Caller:

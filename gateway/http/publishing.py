@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -12,7 +13,15 @@ from pubsub_cluster.protocol.messages import Answer
 
 
 class PublishingClient(AsyncClient):
-    """An `AsyncClient` with the two halves of `publish` as separate calls."""
+    """An `AsyncClient` with the two halves of `publish` as separate calls.
+
+    Attributes
+    ----------
+    used_s : float
+        The monotonic time of the last publish, or of the last other request that `Callers` has noted.
+    """
+
+    used_s = 0.0
 
     @property
     def has_pending(self) -> bool:
@@ -28,6 +37,7 @@ class PublishingClient(AsyncClient):
         on_finish: Callable[[], object] | None,
     ) -> Request:
         """Publish JSON, with ids if `answer` is handles; `limits` are those of bytes and events."""
+        self.used_s = time.monotonic()
         fields = self._batch_fields(None) | options
         publication = publication_of(body, answer, answer is Answer.HANDLES, fields, *limits)
         request = self._session.publish_combined(publication.fields, publication.buffers)

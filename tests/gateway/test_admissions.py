@@ -182,6 +182,21 @@ def test_only_an_idle_caller_is_evicted(
     evict(app=app)
 
 
+def test_an_admitted_post_counts_as_a_use_of_its_token(
+    app: FastAPI, token: str, served: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(callers, "CALLERS_MAX", 2)
+
+    @on_wire
+    async def evict(wire: Wire, peer: Peer) -> None:
+        with tenant_client(served) as second, tenant_client(served) as third:
+            for header in (token, header_of(second), token, header_of(third), token):
+                assert (await peer.ask(post(EVENT, header))).status == 200
+        assert wire.call_count == 3
+
+    evict(app=app)
+
+
 def test_the_oldest_admissions_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admissions, "ADMISSIONS_MAX", 2)
     admitted = admissions.Admissions()
