@@ -168,4 +168,6 @@ def _too_large() -> str:
 def _reason_of(error: httptools.HttpParserError) -> str:
     if isinstance(error.__context__, _MalformedError):
         return str(error.__context__)
-    return f"{error}. {URL_REMEDY}"  # the usual cause: curl does not escape a query
+    # A space ends the URL, so the parser expects the version there.
+    is_url = isinstance(error, httptools.HttpParserInvalidURLError) or str(error).startswith("Expected HTTP/")
+    return f"{error}. {URL_REMEDY if is_url else 'Send a well-formed HTTP/1.1 request.'}"

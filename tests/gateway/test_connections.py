@@ -95,6 +95,21 @@ async def test_requests_are_the_same_however_they_are_split(wire: Wire, peer: Pe
     assert (await peer.reader.read(), wire.call_count) == (b"", 5)
 
 
+@pytest.mark.parametrize(
+    ("sent", "is_url"),
+    [
+        (b"GET /a b HTTP/1.1\r\n", True),
+        ("GET /é HTTP/1.1\r\nHost: a\r\n\r\n".encode(), True),
+        (b"post / HTTP/1.1\r\n", False),
+        (GET + b"Content-Length: x\r\n", False),
+    ],
+)
+def test_only_a_bad_url_gets_the_advice_to_encode_it(sent: bytes, is_url: bool) -> None:
+    parser = parsing.RequestParser()
+    parser.feed(sent)
+    assert parser.error is not None and ("Percent-encode" in parser.error) == is_url
+
+
 def test_pipelined_requests_are_not_all_parsed_at_once() -> None:
     parser = parsing.RequestParser()
     parser.feed((GET + b"\r\n") * 10_000)
