@@ -273,6 +273,9 @@ def test_a_segment_replaced_during_mapping_and_an_interrupt_are_survived(
 def test_bad_arguments(cluster: Cluster, tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="no coordinator is running"):
         SharedIndex(tmp_path)
+    with pytest.raises(ClusterError, match="No such file") as raised:
+        SharedIndex(tmp_path / "mistyped")
+    assert "start --data" not in str(raised.value)  # a new, empty cluster would match nothing
     with pytest.raises(CallerError, match="invalid tenant"):
         SharedIndex(cluster.data_dir, tenant="a/b")
     for wrong in (cluster, "tcp://127.0.0.1:1"):

@@ -145,9 +145,9 @@ def _identify(data_dir: Path) -> tuple[str, Owner]:
     try:
         facts = decode_checked((data_dir / FACTS_FILE).read_bytes())
         name = parse_name(facts["counters_segment"])
-    except FileNotFoundError:
-        raise _unavailable(data_dir, "no coordinator is running") from None
     except OSError as error:
+        if isinstance(error, FileNotFoundError) and data_dir.is_dir():
+            raise _unavailable(data_dir, "no coordinator is running") from None
         raise ClusterError(
             f"cannot read the data directory {data_dir}",
             seen=error.strerror,
