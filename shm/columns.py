@@ -37,8 +37,8 @@ the record is unchanged, a reader probes at most once a millisecond; a new coord
 it serves, so no answer misses a change.
 
 Readers send sampled events and their matching times as datagrams to `reports.sock`, and drop them when it is
-full. The coordinator reads it on a timer (`coordinator/tuning/reader_reports.py`). Readers do not count the
-layout's work as workers do, so a drift in their events waits for the next build for new statistics.
+full. The coordinator reads it on a timer (`coordinator/tuning/reader_reports.py`). Once a second a reader
+also counts the layout's work for its sample, as workers do, so a drift in its events gets a build.
 """
 
 

@@ -7,7 +7,7 @@ shards and weighted by the tuner's cost constants, these give an observed cost t
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -21,6 +21,21 @@ NEGLIGIBLE_NS = 100.0  # less than reading an event
 
 def _prices(constants: dict[str, float]) -> F8:
     return np.array([constants["probe_ns"], constants["cluster_ns"], constants["entry_ns"]])
+
+
+def cost_ratio_of(work: F8, summary: dict[str, Any]) -> float | None:
+    """Return the cost of one event's work, by kind, divided by a layout's expected cost if that is known."""
+    if not summary.get("constants"):
+        return None
+    cost_ns = float(work @ _prices(summary["constants"]))
+    return cost_ns / max(float(summary["expected_cost_per_event"]), NEGLIGIBLE_NS)
+
+
+class ReaderWork(NamedTuple):
+    """What a `SharedIndex` has counted in a whole layout: the work per event, by kind."""
+
+    generation: int
+    work: tuple[float, float, float]
 
 
 @dataclass(slots=True)
@@ -72,10 +87,9 @@ class LayoutReports:
     def cost_ratio(self, summary: dict[str, Any]) -> float | None:
         """Return the latest observed cost of a layout divided by its expected cost, if both are known."""
         shards = self._observed.get(summary.get("generation", -1))
-        if not shards or not summary.get("constants"):
+        if not shards:
             return None
-        cost_ns = sum(float(shard.latest @ _prices(summary["constants"])) for shard in shards.values())
-        return cost_ns / max(float(summary["expected_cost_per_event"]), NEGLIGIBLE_NS)
+        return cost_ratio_of(np.sum([shard.latest for shard in shards.values()], axis=0), summary)
 
     def forget_observed(self) -> None:
         """Discard the observations after the shard count changes."""

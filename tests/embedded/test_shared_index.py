@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -34,13 +35,19 @@ from pubsub_cluster import (
     Schema,
     SharedIndex,
 )
+from pubsub_cluster.coordinator.tuning.reader_reports import ReaderReports
+from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
+from pubsub_cluster.embedded.shared import reporter
 from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE, tenant_key
 from pubsub_cluster.protocol.paths import REPORT_SOCKET_NAME, socket_path
 from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS
+from pubsub_cluster.shm.segments.owner import Owner
 from pubsub_cluster.tuner import messages as tuner_wire
+from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS
 from tests.faults.catalogue_model import random_events, random_expressions
 from tests.support.clusters import ClusterAdapter, _results, next_generation, wait_until
 from tests.support.vectors import load_vectors, run_vector
@@ -270,6 +277,29 @@ def test_a_segment_replaced_during_mapping_and_an_interrupt_are_survived(
     assert index.match({"x": 1}) == ["a"]
 
 
+def test_a_drift_in_a_readers_events_is_noticed(
+    client: Client, index: SharedIndex, tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The reports go to a second policy, whose time the test controls."""
+    client.subscribe_many({"expr": f"drift = 1 AND y != {number}"} for number in range(2_000))
+    next_generation(client)
+    policy = RebuildPolicy(0.0, sample_count=100)
+    tuner = TunerState(Owner("test", 1, 1), policy, ready=True)
+    tuner.summary = {"constants": DEFAULT_CONSTANTS._asdict(), "expected_cost_per_event": 0}
+    monkeypatch.setattr(reporter, "socket_path", lambda *_: tmp_data_dir / "reports")
+    monkeypatch.setattr(reporter, "INTERVAL_NS", 0)
+    monkeypatch.setattr(reporter, "COUNT_INTERVAL_NS", 0)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as inbox:
+        inbox.bind(str(tmp_data_dir / "reports"))
+        reports = ReaderReports(Mock(report_socket=inbox), Mock(), tuner)
+        for second, value in enumerate([0, 0, 0, 0, 1, 1, 1], start=1):
+            assert not policy.drift.needs_samples
+            tuner.summary["generation"] = index.match_many([{"drift": value, "y": 0}]).generation
+            reports.tick(second)
+            tuner.has_reports = False
+    assert policy.drift.needs_samples
+
+
 def test_bad_arguments(cluster: Cluster, tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="no coordinator is running"):
         SharedIndex(tmp_path)
@@ -314,7 +344,7 @@ def test_sampling_schema_extensions_restores_and_restarts(tmp_data_dir: Path) ->
 
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             bad_events = tuner_wire.ReaderReport(0, 0, 0, ({"format": "json"}, [b""]))
-            for report in (b"not a report", tuner_wire.encode(bad_events)):
+            for report in (b"not a report", tuner_wire.encode((bad_events, None))):
                 sender.sendto(report, str(socket_path(cluster.data_dir, REPORT_SOCKET_NAME)))
 
         def is_sampled() -> bool:

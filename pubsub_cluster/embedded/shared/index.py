@@ -102,12 +102,12 @@ class SharedIndex:
                 started_ns, reporter = monotonic_ns(), self._reporter
                 view = self._view(started_ns)
                 ids = view.match_document(format, document, self._follower.time_us(view, at))
+                reporter.spent_ns += monotonic_ns() - started_ns
+                if started_ns >= reporter.due_ns:
+                    reporter.report(payload_from_documents(format, [document]), view, started_ns)
             except BaseException as error:
                 self._recover_from(error)
                 raise
-            reporter.spent_ns += monotonic_ns() - started_ns
-            if started_ns >= reporter.due_ns:
-                reporter.report(payload_from_documents(format, [document]), view.take_delta_ns(), started_ns)
             return ids
 
     def match_many(
@@ -169,12 +169,12 @@ class SharedIndex:
                 started_ns, reporter = monotonic_ns(), self._reporter
                 view = self._view(started_ns)
                 matches = view.match_payload(payload, self._follower.time_us(view, at), ids)
+                reporter.spent_ns += monotonic_ns() - started_ns
+                if started_ns >= reporter.due_ns:
+                    reporter.report(payload, view, started_ns)
             except BaseException as error:
                 self._recover_from(error)
                 raise
-            reporter.spent_ns += monotonic_ns() - started_ns
-            if started_ns >= reporter.due_ns:
-                reporter.report(payload, view.take_delta_ns(), started_ns)
             return matches
 
     def _view(self, now_ns: int) -> View:

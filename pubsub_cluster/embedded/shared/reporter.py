@@ -1,4 +1,4 @@
-"""Sends the cluster a few of a reader's events, and its matching times, without ever waiting."""
+"""Sends the cluster a few of a reader's events, with their times and work, without ever waiting."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import contextlib
 import socket
 from pathlib import Path
 
+from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
+from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.language.tenants import tenant_key
 from pubsub_cluster.protocol.batch import Payload
@@ -14,6 +16,7 @@ from pubsub_cluster.protocol.paths import REPORT_SOCKET_NAME, socket_path
 from pubsub_cluster.tuner import messages as wire
 
 INTERVAL_NS = 50_000_000
+COUNT_INTERVAL_NS = 1_000_000_000  # counting costs as much as matching the sample again
 EVENTS_MAX = 64  # of one batch
 
 
@@ -30,20 +33,26 @@ class Reporter:
 
     def __init__(self, data_dir: Path, tenant: str, sampling: bool) -> None:
         self.due_ns = self.spent_ns = 0
-        self._delta_ns = 0
+        self._delta_ns = self._count_at_ns = 0
+        self._work: ReaderWork | None = None
         self._data_dir = data_dir
         self._path: str | None = None
         self._key = tenant_key(tenant)
         self._sampling = sampling
 
-    def report(self, payload: Payload, delta_ns: int, now_ns: int) -> None:
-        """Offer events of a checked payload. If the cluster has no room, the times are sent later."""
+    def report(self, payload: Payload, view: View, now_ns: int) -> None:
+        """Offer events that `view` has matched. If the cluster has no room, times and work are sent later."""
         self.due_ns = now_ns + INTERVAL_NS
-        self._delta_ns += delta_ns
+        self._delta_ns += view.take_delta_ns()
         times_us = max(self.spent_ns - self._delta_ns, 0) // 1_000, self._delta_ns // 1_000
-        report = wire.encode(wire.ReaderReport(*times_us, self._key, self._sample_of(payload)))
-        if len(report) > wire.REPORT_BYTES_MAX:
-            report = wire.encode(wire.ReaderReport(*times_us, self._key, None))
+        events = None
+        if (sample := self._sample_of(payload)) is not None:
+            events = sample.header, [bytes(buffer) for buffer in sample.buffers]
+            if now_ns >= self._count_at_ns:
+                self._count_at_ns, self._work = now_ns + COUNT_INTERVAL_NS, view.count_work(sample)
+        report = wire.encode((wire.ReaderReport(*times_us, self._key, events), self._work))
+        if len(report) > wire.REPORT_BYTES_MAX:  # no sample can answer a drift in such events
+            report = wire.encode((wire.ReaderReport(*times_us, self._key, None), None))
         # A socket for each report: none is left to close, or to share with a forked child.
         with (
             contextlib.suppress(OSError, StartError),
@@ -52,13 +61,12 @@ class Reporter:
             self._path = self._path or str(socket_path(self._data_dir, REPORT_SOCKET_NAME))
             out.setblocking(False)
             out.sendto(report, self._path)
-            self.spent_ns = self._delta_ns = 0
+            self.spent_ns, self._delta_ns, self._work = 0, 0, None
 
-    def _sample_of(self, payload: Payload) -> wire.SampledEvents | None:
+    def _sample_of(self, payload: Payload) -> Payload | None:
         total = payload.header["event_count"]
         if not self._sampling or not total:
             return None
         fitting = total * (wire.REPORT_BYTES_MAX // 2) // max(payload.size_bytes, 1)
         count = min(total, EVENTS_MAX, max(fitting, 1))
-        header, buffers, _ = payload if count == total else subset(payload, count)
-        return header, [bytes(buffer) for buffer in buffers]
+        return payload if count == total else subset(payload, count)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.client.matches import Matches
+from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
 from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.limits import Limits
@@ -66,6 +67,15 @@ class View:
         """Return the time spent in the delta since the last call."""
         spent_ns, self._single.delta_ns = self._single.delta_ns, 0
         return spent_ns
+
+    def count_work(self, payload: Payload) -> ReaderWork | None:
+        """Return what the layout does for the events of a checked payload; None without a layout."""
+        segments, _, _, counts = self.state
+        if not segments.layout:
+            return None
+        events = self._engine.read_payload(payload, counts, self._key if self._has_tenants else None)
+        seen = self._engine.observe(events, segments.layout, events.event_count)
+        return ReaderWork(segments.layout, tuple((seen.work.sum(axis=0) / seen.event_count).tolist()))
 
     def match_document(self, format: str, document: bytes, now_us: int) -> list[str]:
         """Return the ids that match one event; raises `EventError` or `LimitError`."""
