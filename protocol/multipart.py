@@ -58,7 +58,6 @@ def multipart_frames(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buff
     messages : sequence of frames
         Their buffers are bytes, or views of them.
     """
-    headers = b",".join([message[1] for message in messages])
     sizes = [[len(buffer) for buffer in message[2:]] for message in messages]
     parts: list[Buffer] = []
     for message in messages:
@@ -66,9 +65,16 @@ def multipart_frames(op: str, messages: Sequence[Sequence[Buffer]]) -> list[Buff
             parts.append(buffer)
             if len(buffer) & 7:
                 parts.append(bytes(-len(buffer) & 7))
+    return packed_multipart_frames(op, [message[1] for message in messages], sizes, parts)
+
+
+def packed_multipart_frames(
+    op: str, headers: Sequence[Buffer], sizes: Sequence[Sequence[int]], parts: Sequence[Buffer]
+) -> list[Buffer]:
+    """Like `multipart_frames`, for buffers of `sizes` that are padded already and together make `parts`."""
     name = op.encode()
-    header = b'{"op":"%b","sizes":%b,"%b":[%b]}' % (name, orjson.dumps(sizes), name, headers)
-    return [MAGIC, header, b"".join(parts)]
+    header = b'{"op":"%b","sizes":%b,"%b":[%b]}' % (name, orjson.dumps(sizes), name, b",".join(headers))
+    return [MAGIC, header, parts[0] if len(parts) == 1 else b"".join(parts)]
 
 
 def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:

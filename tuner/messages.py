@@ -313,6 +313,5 @@ FromTuner: TypeAlias = (
 )
 
 encode = msgspec.msgpack.encode
-decode_report = msgspec.msgpack.Decoder(ReaderReport).decode
 decode_to_tuner = msgspec.msgpack.Decoder(ToTuner).decode
 decode_from_tuner = msgspec.msgpack.Decoder(FromTuner).decode

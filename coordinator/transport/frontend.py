@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
-import orjson
 import zmq
 
 from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
@@ -51,8 +50,10 @@ from pubsub_cluster.protocol.messages import (
     parse_publish,
 )
 from pubsub_cluster.protocol.multipart import (
+    REPLIES,
     REPLIES_SIZE_BYTES_MAX,
     REQUESTS_SIZE_BYTES_MAX,
+    packed_multipart_frames,
     parse_requests,
 )
 from pubsub_cluster.system.fault_points import fault_point
@@ -73,11 +74,7 @@ class _Replies(msgspec.Struct):
     size_bytes: int
 
     def frames(self) -> list[Buffer]:
-        header = b'{"op":"replies","sizes":%b,"replies":[%b]}' % (
-            orjson.dumps(self.sizes),
-            b",".join(self.headers),
-        )
-        return [MAGIC, header, self.bodies[0] if len(self.bodies) == 1 else b"".join(self.bodies)]
+        return packed_multipart_frames(REPLIES, self.headers, self.sizes, self.bodies)
 
 
 class Frontend:

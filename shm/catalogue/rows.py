@@ -48,9 +48,9 @@ def id_ranges(columns: CatalogueColumns, rows: I4) -> tuple[I8, I8]:
     return first, columns.id_start.take(rows + 1) - first
 
 
-def event_handle_keys(offsets: I8, handles: U8, first_event: int = 0) -> U8:
-    """Return (event, handle) sort keys for handles grouped by event, starting at `first_event`."""
-    events = np.arange(first_event, first_event + len(offsets) - 1, dtype=np.uint64) << np.uint64(HANDLE_BITS)
+def event_handle_keys(offsets: I8, handles: U8) -> U8:
+    """Return (event, handle) sort keys for handles grouped by event."""
+    events = np.arange(len(offsets) - 1, dtype=np.uint64) << np.uint64(HANDLE_BITS)
     keys: U8 = np.repeat(events, np.diff(offsets)) | handles
     return keys
 
