@@ -75,6 +75,16 @@ def rows_payload(name, documents):
     return Payload({"format": name, "event_count": len(documents)}, [offsets, b"".join(documents)], {})
 
 
+def by_event(raw):
+    """Return for each event the batch with only its attributes, since `event_values` visits all."""
+    attributes = [{} for _ in range(raw.event_count)]
+    for name, entries in raw.attributes.items():
+        for rows in entries:
+            for event in () if rows is None else rows.event.tolist():
+                attributes[event][name] = entries
+    return [raw._replace(attributes=own) for own in attributes]
+
+
 def compare(payload, scanner, wanted=None):
     """Assert the decoder's refusals, and its values for the `wanted` names (default: all)."""
     schema, limits = scanner.names.schema, scanner.names.limits
@@ -87,8 +97,8 @@ def compare(payload, scanner, wanted=None):
         values = event_values(raw, event)
         return {name: repr(values[name]) for name in values if wanted is None or name in wanted}
 
-    for event in range(expected.event_count):
-        found, right = outcome(batch.raw, event), outcome(expected, event)
+    for event, (scanned, decoded) in enumerate(zip(by_event(batch.raw), by_event(expected), strict=True)):
+        found, right = outcome(scanned, event), outcome(decoded, event)
         assert found == right, (event, found, right)
     return batch
 
