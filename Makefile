@@ -29,7 +29,8 @@ SHELL := /bin/bash
 
 VENV := .venv
 BIN := $(VENV)/bin
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# Most installed modules are never imported; Python compiles the others at their first use.
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 CONSTRAINTS := constraints.txt
 LATEST_VENV := .venv-latest
 UPGRADE ?= --upgrade
