@@ -1,7 +1,7 @@
 # Every target does its own set-up: Python 3.11 or later, with its venv module, is all that must be there.
 #
 #   make demo    install and run the flights demonstration       make test     the quick tests
-#   make test-all             make test, then make test-long: Spark, restarts, faults, benchmarks, the papers' matchers
+#   make test-all             make test and make test-long in one run: Spark, restarts, faults, benchmarks, the papers' matchers
 #   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
 #   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000
 #   make damage               flip bits in, and truncate, 10,000 stored files
@@ -36,6 +36,7 @@ LATEST_VENV := .venv-latest
 UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
+LONG :=
 KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
 MATCHER_TESTS = tests/algorithms
 EXPERIMENT_TESTS = tests/benchmarks/reproductions
@@ -54,14 +55,15 @@ help:
 demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.installed-spark)
 	$(BIN)/pubsub-cluster demo flights $(DEMO_FLAGS)
 
-# Three on two processors: many tests wait for processes.
+# Three on two processors: many tests wait for processes. LONG=1 adds the long tests.
 test: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "not long and not slow and not integration" $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -n 3 -m "$(if $(LONG),,not long and )not slow and not integration" $(PYTEST_FLAGS)
 
 test-long: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 3 -m "long and not slow and not integration" $(PYTEST_FLAGS)
 
-test-all: test test-long
+test-all:
+	$(MAKE) test LONG=1
 
 test-integration: $(VENV)/.installed-dev chromium
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'

@@ -71,8 +71,11 @@ def pytest_configure(config: pytest.Config) -> None:
         config.add_cleanup(functools.partial(shutil.rmtree, folder, ignore_errors=True))
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark Spark tests and long suites, and give tests with clusters a longer timeout."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Mark Spark tests and long suites, and give tests with clusters a longer timeout.
+
+    With pytest-xdist the long tests come first, so that no process runs one at the end while the others idle.
+    """
     for item in items:
         if SPARK_FIXTURE in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.spark)
@@ -80,6 +83,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.long)
         if item.get_closest_marker("cluster") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(CLUSTER_TEST_S_MAX))
+    if hasattr(config, "workerinput"):  # groups are dealt before single tests, and keep their order
+        items.sort(key=lambda item: not item.get_closest_marker("long") or _group(item.path) is not None)
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
