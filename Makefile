@@ -12,7 +12,7 @@
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
 #   make peers                speed beside event-ruler and quamina (needs JDK, Maven, Go, npm); PEERS_FLAGS=--help
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
-#   make matchers             only the tests of the papers' matchers and experiments
+#   make matchers             only the tests of the papers' matchers and experiments, the slow ones too
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
 #   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
@@ -97,7 +97,7 @@ constraints: | $(BIN)/python
 		--no-annotate --custom-compile-command 'make constraints' --output-file constraints.txt
 
 matchers: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 2 -m "not slow" $(MATCHER_TESTS) $(EXPERIMENT_TESTS) $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -n 2 $(MATCHER_TESTS) $(EXPERIMENT_TESTS) $(PYTEST_FLAGS)
 
 slow: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m slow $(PYTEST_FLAGS)

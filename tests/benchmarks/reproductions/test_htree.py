@@ -93,6 +93,7 @@ def test_small_sizes_decide_nothing_about_large_ones() -> None:
     assert at_size("HTREE-11", 20, 20, False, "5", "because")[1:] == ("fails", "5", "Conjecture: because.")
 
 
+@pytest.mark.slow
 def test_every_claim_is_decided_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All experiments through the command."""
     tiny: dict[Any, dict[str, Any]] = {

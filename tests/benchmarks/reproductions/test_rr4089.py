@@ -70,6 +70,7 @@ def test_example() -> None:
     assert example.cost(example.C2, "ABC")[:2] == (5, pytest.approx(40_300))
 
 
+@pytest.mark.slow
 def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All experiments on a small scale, through the command."""
     small = {"small": 6_000}

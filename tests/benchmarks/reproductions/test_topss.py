@@ -67,6 +67,7 @@ def test_wrong_answers_are_seen() -> None:
     assert measures.part(everything, 0, 20).stops.tolist() == catalogue.stops.tolist()
 
 
+@pytest.mark.slow
 def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All experiments on a small scale, through the command."""
     for module in (subscriptions, memory, matching, loading):
