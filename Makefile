@@ -172,8 +172,8 @@ matcher-kernels: $(VENV)/.installed-dev
 KERNEL_COVERAGE := 90
 
 # The wheel, installed where nothing of this folder can be seen, starts a cluster and matches an event.
-wheel-check: $(VENV)/.installed-dev
-	.ci/wheel-check $(BIN)/python
+wheel-check:
+	.ci/wheel-check $(PYTHON)
 
 clean:
 	rm -rf $(VENV) $(LATEST_VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage demo-output
