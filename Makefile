@@ -25,7 +25,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -159,10 +159,14 @@ docs-check: $(VENV)/.installed-dev
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures --check
 
 # The kernel tests as plain Python under coverage, then with bounds checks; test-all runs them compiled as usual.
+kernels: kernels-interpreted kernels-checked
+
 # Coverage is taken of the same examples every time: what chance finds is no measure.
-kernels: $(VENV)/.installed-dev
+kernels-interpreted: $(VENV)/.installed-dev
 	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels --omit='*/kernels/_*.py' -m pytest -q $(KERNEL_TESTS)
 	$(BIN)/coverage report --show-missing --fail-under=$(KERNEL_COVERAGE)
+
+kernels-checked: $(VENV)/.installed-dev
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m pytest -q $(KERNEL_TESTS)
 
 matcher-kernels: $(VENV)/.installed-dev
