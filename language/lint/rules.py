@@ -36,15 +36,16 @@ _ORDER_ADVICE: Final = {
     "number": 'so no number matches and "9" is above "10". Remove the quotes to compare numbers.',
 }
 _QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
-_NUMBER: Final = r"-?\d++(?:\.\d++)?+(?:e[+-]?\d++)?+"
+# `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
+_NUMBER: Final = r"-?\d++(?:\.\d++|(?!))?+(?:e[+-]?\d++|(?!))?+"
 # Strings are matched too, so that nothing is found inside one.
 _INTERVALS: Final = re.compile(
-    rf"{_QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{_QUOTED}|[^][)\"'`])*+\])"
+    rf"{_QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{_QUOTED}|[^][)\"'`]|(?!))*+\])"
     rf"|\bBETWEEN\s++(?P<lo>{_NUMBER})\s++AND\s++(?P<hi>{_NUMBER})",
     re.IGNORECASE | re.DOTALL,
 )
 _WORD: Final = r"[^\W\d][\w.-]*+"
-_LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD})*+\s*+", re.IGNORECASE)
+_LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD}|(?!))*+\s*+", re.IGNORECASE)
 _WORD_AFTER_STRING: Final = re.compile(
     rf"(?:{_QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++CASE)?\s*+(?:OR\s|\|\|)\s*+({_WORD})"
     r"(?=\s*+(?:\Z|[)|&]|(?:AND|OR)\b)))?",
