@@ -11,13 +11,14 @@ import logging
 import os
 import random
 import subprocess
+import tempfile
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 import orjson
@@ -43,6 +44,7 @@ from pubsub_cluster.language.errors import (
     error_from_dict,
 )
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from pubsub_cluster.system.child_process import child_command, child_environment, lower_child_priority
 from pubsub_cluster.system.entry_points import MAINTENANCE_MODULE, VERIFIER_MODULE
 from pubsub_cluster.system.fault_points import fault_point
@@ -409,9 +411,16 @@ class MaintenanceService:
             self._process = None
 
 
+def _anonymous_file() -> IO[bytes]:
+    """Return a file in memory, which works on a full disk; conda-forge's Python lacks `memfd_create`."""
+    if hasattr(os, "memfd_create"):
+        return os.fdopen(os.memfd_create("task"), "w+b")
+    return tempfile.TemporaryFile(dir=SHM_DIRECTORY)
+
+
 def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
     """Start a maintenance process; raises `OSError` on failure."""
-    with os.fdopen(os.memfd_create("task"), "w+b") as file:  # a pipe could block
+    with _anonymous_file() as file:  # a pipe could block
         file.write(msgspec.json.encode(task))
         file.seek(0)
         module = VERIFIER_MODULE if kind == "verify" else MAINTENANCE_MODULE

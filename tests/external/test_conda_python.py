@@ -1,4 +1,4 @@
-"""A cluster on conda-forge's Python, which is built without `os.pidfd_open`. Requires micromamba."""
+"""A cluster on conda-forge's Python, which lacks `pidfd_open` and `memfd_create`. Requires micromamba."""
 
 import os
 import signal
@@ -22,7 +22,7 @@ def install(folder):
     subprocess.run([*create.split(), folder / "env"], check=True)
 
 
-def test_a_cluster_starts_and_replaces_a_worker(tmp_data_dir, monkeypatch):
+def test_a_cluster_starts_replaces_a_worker_and_makes_a_backup(tmp_data_dir, tmp_path, monkeypatch):
     python = cached(f"conda-python-{VERSION}", install) / "env/bin/python"
     monkeypatch.setattr(sys, "executable", str(python))
     monkeypatch.setenv("PYTHONPATH", sysconfig.get_path("platlib"))  # the same wheels fit both builds
@@ -34,3 +34,5 @@ def test_a_cluster_starts_and_replaces_a_worker(tmp_data_dir, monkeypatch):
         os.kill(cluster.started["workers"][0]["pid"], signal.SIGKILL)
         wait_until(lambda: client.status()["counters"]["worker_restarts"] == 1, "the exit is noticed")
         assert client.publish([{"x": 1}, {"x": 2}]).match_count == 1
+        client.backup(tmp_path / "backup")
+        assert (tmp_path / "backup").exists()
