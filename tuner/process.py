@@ -195,7 +195,9 @@ class TunerLoop:
         except PubSubError as error:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
-        self._send(wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s))
+        self._send(
+            wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s)
+        )
 
     def _sample_reports(self, reports: list[wire.ReaderReport]) -> None:
         event_count = 0
