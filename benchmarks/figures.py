@@ -172,6 +172,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
         {f"{name}, time a text": name for name in ("kernel", "pyahocorasick", "ahocorasick-rs", "hyperscan")},
         run_per_row=True,
     ),
+    "shared-index": Table(
+        "shared_index",
+        _modules("shared_index --record"),
+        {
+            "SharedIndex.match": "`SharedIndex.match`, µs",
+            "SharedIndex.match / Engine.match": "time / that of `Engine.match`",
+            "private memory when empty": "private memory of an empty reader, MiB",
+            "private memory per rule": "further private bytes per rule",
+        },
+    ),
     "sigma": Table(
         "sigma",
         _modules("sigma"),
