@@ -92,10 +92,11 @@ class Scan(enum.Enum):
 
 
 class OneEvent(_Message, tag="event", frozen=True):
-    """A batch of one event of the default tenant, which is cheaper to send than to put in the slab."""
+    """A batch of one event, which is cheaper to send than to put in the slab."""
 
     format: str
     document: bytes
+    tenant_key: int = 0
 
 
 class ShardResults(_Message, tag="results", frozen=True):

@@ -139,15 +139,16 @@ class TaskMatcher:
             return self._slab.read(source)
         assert isinstance(source, wire.OneEvent)
         offsets = struct.pack("<2q", 0, len(source.document))
-        return {"format": source.format, "event_count": 1}, [offsets, source.document]
+        tenants = {TENANTS_FIELD: [[source.tenant_key], [1]]} if source.tenant_key else {}
+        return {"format": source.format, "event_count": 1, **tenants}, [offsets, source.document]
 
     def _match_one(self, task: wire.Task, event: wire.OneEvent, catalogue: Catalogue) -> Matched | None:
         """Match as `Engine.match` does; return None to leave an unusual case to `_match_batch`."""
         counts, started_ns = self.counts, perf_counter_ns()
-        if not self._has_layouts or catalogue.visibility.tenants.follow(counts.owners):
+        if not self._has_layouts or (started_ns >= self._observe_at_ns and task.generation):
             return None
-        if started_ns >= self._observe_at_ns and task.generation:
-            return None
+        tenants, key = catalogue.visibility.tenants, event.tenant_key
+        has_tenants = tenants.follow(counts.owners) or key
         single = self._singles.get(task.generation)
         if single is None:
             single = self.engine.single_event_matcher(task.generation, self._shard)
@@ -155,7 +156,9 @@ class TaskMatcher:
         batch = self.engine.read_one(event.document, event.format, counts, catalogue.reader)
         started_ns, single.delta_ns = perf_counter_ns(), 0
         try:
-            rows = single.match(batch, counts, task.version, task.now_us)
+            rows = single.match(
+                batch, counts, task.version, task.now_us, tenants if has_tenants else None, key
+            )
         except (EventError, LimitError):
             return None
         self._one_offsets[1] = len(rows)

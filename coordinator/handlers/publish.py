@@ -31,7 +31,7 @@ from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, Scope
+from pubsub_cluster.language.tenants import Scope, tenant_key
 from pubsub_cluster.protocol.messages import PublishRequest
 from pubsub_cluster.workers.messages import OneEvent, Sharing, Source
 
@@ -139,8 +139,8 @@ class PublishHandler:
         source: Source
         is_one_event = len(group) == 1 and first.form.is_one_row and line is None
         # Slow tasks run in forks, whose number only the chunks limit.
-        if is_one_event and first.tenant == DEFAULT_TENANT and not scheduler.slow_batches:
-            source = OneEvent(first.form.format, bytes(first.buffers[1]))
+        if is_one_event and not scheduler.slow_batches:
+            source = OneEvent(first.form.format, bytes(first.buffers[1]), tenant_key(first.tenant))
             chunk_idx, event_count, shares_scan = None, 1, False
         else:
             source = chunk_idx = batches.place(group)

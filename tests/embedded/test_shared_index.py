@@ -48,6 +48,7 @@ from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS
 from pubsub_cluster.shm.segments.owner import Owner
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS
+from pubsub_cluster.workers.checks import checker
 from tests.faults.catalogue_model import random_events, random_expressions
 from tests.support.clusters import ClusterAdapter, _results, next_generation, wait_until
 from tests.support.vectors import load_vectors, run_vector
@@ -181,12 +182,28 @@ def test_tenants_are_separate(cluster: Cluster, client: Client, index: SharedInd
         acme.subscribe("x = 1", id="acme's")
         forged = {"x": 1, TENANT_ATTRIBUTE: tenant_key("acme")}
         for _ in range(2):  # in the delta, then in the layout
+            for publisher, expected in ((client, ["default's"]), (acme, ["acme's"])):
+                for event in ({"x": 1}, forged) * 2:  # a worker measures its work on the batch path at times
+                    assert publisher.publish(event, ids=True).ids == expected
             for reader, expected in ((index, ["default's"]), (own, ["acme's"]), (other, [])):
                 for event in ({"x": 1}, forged, {"x": 1, "y": [1, 2]}):
                     assert reader.match(event) == reader.match_many([event], ids=True).ids == expected
                 assert reader.match({"x": 2}) == reader.match({}) == []
             next_generation(client)
         acme.unsubscribe("acme's")
+
+
+def test_another_tenants_check_cannot_refuse_an_event(
+    cluster: Cluster, client: Client, index: SharedIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(checker, "STEPS_MAX", 100)
+    monkeypatch.setattr(checker, "SLICE_STEPS", 20)
+    client.subscribe("ALL a (@ > 0)")
+    event = {"a": [1] * 100}
+    with SharedIndex(cluster.data_dir, tenant="acme") as other:
+        assert other.match(event) == []
+    with pytest.raises(LimitError, match="too many steps"):
+        index.match(event)
 
 
 def test_threads_share_an_index_while_it_changes(client: Client, index: SharedIndex) -> None:

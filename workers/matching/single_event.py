@@ -13,6 +13,7 @@ import numpy as np
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.checks.checker import Checker
 from pubsub_cluster.workers.delta.index import DeltaIndex
@@ -62,8 +63,18 @@ class SingleEventMatcher:
         """Compile or load the kernel that batches do not use."""
         _gather_visible((_NO_ROWS, 0, _NO_ROWS, 0), (0, 0, 0, 0), self._columns, self._out)
 
-    def match(self, event: EventBatch, counts: CatalogueCounts, version: int, now_us: int) -> I8:
+    def match(
+        self,
+        event: EventBatch,
+        counts: CatalogueCounts,
+        version: int,
+        now_us: int,
+        tenants: RowTenants | None = None,
+        tenant_key: int = 0,
+    ) -> I8:
         """Return the visible catalogue rows of a batch of one event, by handle; valid until the next call.
+
+        With `tenants`, only rows of `tenant_key` are visible, and other tenants' checks are not run.
 
         Raises
         ------
@@ -74,6 +85,8 @@ class SingleEventMatcher:
         """
         if event.refused:
             raise event.refused.pop(0)  # the batch is kept, and the traceback would keep the caller's frames
+        if tenant_key:
+            event.set_tenants(np.array([tenant_key], np.int64))
         base, encoded = self._base, None
         layout_rows = delta_rows = _NO_ROWS
         layout_count = delta_count = 0
@@ -93,6 +106,9 @@ class SingleEventMatcher:
         moment = counts.rows, counts.windows, version, now_us
         count = _gather_visible.call(found, moment, self._columns, self._out)
         rows = self._out[:count]
+        if count and tenants is not None:
+            rows = rows[tenants.of(rows) == tenant_key]
+            count = len(rows)
         if count and self._checker.rows.follow(counts):
             rows = rows.take(self._checker.confirm(event, np.array([0, count]), rows))
         return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())

@@ -7,7 +7,6 @@ import numpy as np
 from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
 from pubsub_cluster.embedded.visible import VisibleEngine
-from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.tenants import prefix_of, tenant_key
@@ -54,7 +53,6 @@ class View:
         self._handles = catalogue.columns.handle
         self._ids = RowIds(catalogue, len(prefix_of(tenant)))
         self._key = tenant_key(tenant)
-        self._keys: I8 = np.array([self._key], np.int64)
         self.state = state
         self._has_tenants = False
 
@@ -83,13 +81,10 @@ class View:
             check_payload(*payload_from_documents(format, [document])[:2], self.limits)
         _, version, _, counts = self.state
         event = self._engine.read_one(document, format, counts)
-        if self._key:
-            event.set_tenants(self._keys)
-        rows = self._single.match(event, counts, version, now_us)
+        tenants = self._tenants if self._has_tenants else None
+        rows = self._single.match(event, counts, version, now_us, tenants, self._key)
         if not len(rows):
             return []
-        if self._has_tenants:
-            rows = rows[self._tenants.of(rows) == self._key]
         if len(rows) > self._matches_max:
             raise too_many_matches(len(rows), self._matches_max)
         return self._ids.of(rows)
