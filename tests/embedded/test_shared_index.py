@@ -193,6 +193,16 @@ def test_tenants_are_separate(cluster: Cluster, client: Client, index: SharedInd
         acme.unsubscribe("acme's")
 
 
+def test_a_tenants_few_matches_among_many_are_in_order(cluster: Cluster, client: Client) -> None:
+    client.subscribe_many([{"expr": "x >= 0"}] * 40)
+    with cluster.client(tenant="acme") as acme, SharedIndex(cluster.data_dir, tenant="acme") as reader:
+        ids = [f"s{number}" for number in range(4)]
+        acme.subscribe_many({"id": name, "expr": "x = 1"} for name in ids)
+        acme.update("s0", "x >= 1")  # a later row with the first handle
+        assert reader.match({"x": 1}) == acme.publish({"x": 1}, ids=True).ids == ids
+        acme.unsubscribe_many(ids)
+
+
 def test_another_tenants_check_cannot_refuse_an_event(
     cluster: Cluster, client: Client, index: SharedIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -108,7 +108,6 @@ class SingleEventMatcher:
         rows = self._out[:count]
         if count and tenants is not None:
             rows = rows[tenants.of(rows) == tenant_key]
-            count = len(rows)
-        if count and self._checker.rows.follow(counts):
-            rows = rows.take(self._checker.confirm(event, np.array([0, count]), rows))
+        if len(rows) and self._checker.rows.follow(counts):
+            rows = rows.take(self._checker.confirm(event, np.array([0, len(rows)]), rows))
         return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())
