@@ -15,6 +15,7 @@ from pubsub_cluster.client.listener import AsyncListener, Listener
 from pubsub_cluster.client.matches import Matches
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.client.pending import AsyncPending, Pending
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems
 
 if TYPE_CHECKING:
     from pubsub_cluster.client.aio import AsyncClient
@@ -31,6 +32,8 @@ __all__ = [
     "Matches",
     "Notification",
     "Pending",
+    "QueueItem",
+    "QueueItems",
     "Subscription",
 ]
 

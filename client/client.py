@@ -199,6 +199,21 @@ class Client:
     temporary_token = _blocking(Calls.temporary_token)
     quota = _blocking(Calls.quota)
 
+    queue_put = _blocking(Calls.queue_put)
+    queue_get = _blocking(Calls.queue_get)
+    queue_list = _blocking(Calls.queue_list)
+    queue_delete = _blocking(Calls.queue_delete)
+    queue_receive = _blocking(Calls.queue_receive)
+    queue_ack = _blocking(Calls.queue_ack)
+    queue_nack = _blocking(Calls.queue_nack)
+    queue_release = _blocking(Calls.queue_release)
+    queue_extend = _blocking(Calls.queue_extend)
+    queue_dead_letters = _blocking(Calls.queue_dead_letters)
+    queue_replay = _blocking(Calls.queue_replay)
+    queue_purge = _blocking(Calls.queue_purge)
+    queue_rotate_secret = _blocking(Calls.queue_rotate_secret)
+    queue_resume = _blocking(Calls.queue_resume)
+
     def publish_soon(
         self,
         batch: Batch,

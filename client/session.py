@@ -241,8 +241,12 @@ class Session:
 
     def acknowledge(self, number: int, sequence: int) -> None:
         """Send a durable receiver's acknowledgement without waiting for the reply."""
+        self.post(Op.ACKNOWLEDGE, {"number": number, "sequence": sequence})
+
+    def post(self, op: Op, fields: Mapping[str, Any]) -> None:
+        """Send a request whose reply is of no interest."""
         if not self.closed:
-            self._submit(Op.ACKNOWLEDGE, {"number": number, "sequence": sequence}, (), time.monotonic())
+            self._submit(op, fields, (), time.monotonic())
 
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""

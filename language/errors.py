@@ -175,6 +175,12 @@ class UnknownIdError(CallerError):
     code = "unknown_id"
 
 
+class UnknownQueueError(CallerError):
+    """The tenant has no queue of this name."""
+
+    code = "unknown_queue"
+
+
 class WindowError(CallerError):
     """A validity window whose end is not after its start."""
 

@@ -61,6 +61,9 @@ class Op(enum.StrEnum):
     STOP = "stop"
     WHOAMI = "whoami"
     ACCOUNT = "account"
+    QUEUE = "queue"
+    RECEIVE = "receive"
+    SETTLE = "settle"
 
 
 class Answer(enum.StrEnum):
@@ -119,6 +122,13 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.STOP: Fields(),
     Op.WHOAMI: Fields(),
     Op.ACCOUNT: Fields(frozenset({"action"}), frozenset({"name", "settings"})),
+    Op.QUEUE: Fields(
+        frozenset({"action"}), frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error"})
+    ),
+    Op.RECEIVE: Fields(frozenset({"name"}), frozenset({"tenant", "max", "wait_s", "lease_s"})),
+    Op.SETTLE: Fields(
+        frozenset({"action", "name", "receipts"}), frozenset({"tenant", "delay_s", "lease_s", "error"})
+    ),
 }
 REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.HELLO: frozenset(
@@ -151,6 +161,9 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.STOP: frozenset(),
     Op.WHOAMI: frozenset({"result"}),
     Op.ACCOUNT: frozenset({"result"}),
+    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include"}),
+    Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests"}),
+    Op.SETTLE: frozenset({"settled", "late"}),
 }
 SUBSCRIBE_ITEM_FIELDS = Fields(
     frozenset({"expr"}), frozenset({"id", "owner", "valid_from", "valid_until", "metadata"})

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
         StoreError,
         TextSyntaxError,
         UnknownIdError,
+        UnknownQueueError,
         WindowError,
     )
     from pubsub_cluster.language.limits import Limits
@@ -91,6 +92,7 @@ __all__ = [
     "SubscriptionWarning",
     "TextSyntaxError",
     "UnknownIdError",
+    "UnknownQueueError",
     "WindowError",
     "any_attribute",
     "attr",
@@ -141,6 +143,7 @@ _HOMES = {
     "SubscriptionWarning": "language.user_warnings",
     "TextSyntaxError": "language.errors",
     "UnknownIdError": "language.errors",
+    "UnknownQueueError": "language.errors",
     "WindowError": "language.errors",
     "any_attribute": "language.syntax.python_form",
     "attr": "language.syntax.python_form",

@@ -29,6 +29,7 @@ from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
+from pubsub_cluster.client.operations.queues import QueueCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.reporting import report_refused
 from pubsub_cluster.client.session import Session, ask_in_order
@@ -50,7 +51,7 @@ _Pending = TypeVar("_Pending")
 _PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 
 
-class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, SchemaCalls):
+class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls, SchemaCalls):
     """The calls shared by `Client` and `AsyncClient`."""
 
     def __init__(self, session: Session, publisher: str | None) -> None:

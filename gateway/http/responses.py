@@ -19,6 +19,7 @@ STATUS_BY_CODE = {
     "unauthenticated": 401,
     "forbidden": 403,
     "unknown_id": 404,
+    "unknown_queue": 404,
     "duplicate_id": 409,
     "schema_conflict": 409,
     "poison_batch": 422,  # a 5xx would invite retries

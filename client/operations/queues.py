@@ -1,0 +1,204 @@
+"""Calls that manage queues and consume from them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Any, Literal, TypeAlias
+
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
+from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.transport.connection import SILENCE_S, Request
+from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT
+
+POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
+Receipts: TypeAlias = QueueItem | str | Iterable[QueueItem | str]
+
+
+class QueueCalls:
+    """Calls about queues; part of `Calls`. An unknown name raises `UnknownQueueError`."""
+
+    _session: Session
+
+    async def queue_put(
+        self,
+        name: str,
+        *,
+        owners: Iterable[str] | None = None,
+        owner_prefix: str | None = None,
+        include: Iterable[Literal["metadata", "expr"]] | None = None,
+        attempts_max: int | None = None,
+        on_full: Literal["refuse", "drop_oldest"] | None = None,
+        backlog_max: int | None = None,
+        digest_s: float | None = None,
+        webhook: Mapping[str, Any] | None = None,
+    ) -> dict[str, Any]:
+        """Create a queue, or replace its settings and keep its notifications.
+
+        Returns its description with ``created``, and with the ``secret`` of a new webhook, which cannot be
+        shown again.
+
+        Parameters
+        ----------
+        name : str
+        owners, owner_prefix : optional
+            Whose notifications it takes from now on. By default, those of all owners in the tenant.
+        include : iterable of {"metadata", "expr"}, optional
+            What each notification carries of its subscriptions.
+        attempts_max : int, optional
+            Deliveries before a notification becomes a dead letter: 10, or 13 with a webhook.
+        on_full : {"refuse", "drop_oldest"}, optional
+            Refuse publications, or drop notifications, which is the default with a webhook.
+        backlog_max : int, optional
+            Notifications at which it is full, including dead letters: 10,000,000.
+        digest_s : float, optional
+            Hold an owner's notifications this long from the first, then hand them out together.
+        webhook : mapping, optional
+            ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s`` and ``concurrency``.
+        """
+        settings = {
+            "owners": _listed(owners),
+            "owner_prefix": owner_prefix,
+            "include": _listed(include),
+            "attempts_max": attempts_max,
+            "on_full": on_full,
+            "backlog_max": backlog_max,
+            "digest_s": digest_s,
+            "webhook": dict(webhook) if isinstance(webhook, Mapping) else webhook,
+        }
+        return await self._queue_request("put", name, settings=settings)
+
+    async def queue_get(self, name: str) -> dict[str, Any]:
+        """Return a queue's settings and figures."""
+        return await self._queue_request("get", name)
+
+    async def queue_list(self) -> list[dict[str, Any]]:
+        """Return the queues as `queue_get` does, but with ``owner_count`` for ``owners``; oldest first."""
+        found: list[dict[str, Any]] = []
+        after = 0
+        while after is not None:
+            page = await self._queue_request("list", None, after=after)
+            found += page["queues"]
+            after = page["next"]
+        return found
+
+    async def queue_delete(self, name: str) -> bool:
+        """Delete a queue and its notifications; return whether it existed."""
+        return bool((await self._queue_request("delete", name))["deleted"])
+
+    async def queue_receive(
+        self,
+        name: str,
+        *,
+        max: int = RECEIVE_DEFAULT,
+        wait_s: float = 0.0,
+        lease_s: float = LEASE_S_DEFAULT,
+        raw: bool = False,
+    ) -> QueueItems:
+        """Lease notifications. Their owners get no others until these are settled or their leases end.
+
+        Parameters
+        ----------
+        name : str
+        max : int
+            Up to 10,000. A larger digest is returned whole.
+        wait_s : float
+            How long to wait for the first; may be infinite.
+        lease_s : float
+            After this long without `queue_ack`, a notification is delivered again.
+        raw : bool
+            Leave events, metadata and expressions as JSON, in `msgspec.Raw`, to pass them on.
+        """
+        if not isinstance(wait_s, int | float) or not wait_s >= 0:
+            raise CallerError("`wait_s` must be a number of seconds, 0 or more", seen=wait_s)
+        session, end_s = self._session, time.monotonic() + wait_s
+        while True:
+            poll_s = min(wait_s, POLL_S_MAX, session.timeout_s / 2)
+            fields = {"name": name, "max": max, "wait_s": poll_s, "lease_s": lease_s}
+            request = await session.send(Op.RECEIVE, fields)
+            try:
+                await session.finish(request)
+            except BaseException:  # cancelled: hand back whatever still arrives
+                request.on_finish = partial(self._hand_back, name, request)
+                self._hand_back(name, request)
+                raise
+            items = items_of(await session.wait(request), raw)
+            wait_s = end_s - time.monotonic()
+            if items or wait_s <= 0:
+                return items
+
+    async def queue_ack(self, name: str, receipts: Receipts) -> dict[str, int]:
+        """Remove notifications that have been handled, given as items or receipts.
+
+        Returns how many were ``settled`` within their lease, and how many were ``late``. Those are removed
+        too, but may have been delivered again.
+        """
+        return await self._settle("ack", name, receipts)
+
+    async def queue_nack(
+        self, name: str, receipts: Receipts, *, delay_s: float = 0.0, error: str | None = None
+    ) -> dict[str, int]:
+        """Report failed deliveries. Each is repeated after `delay_s`, or becomes a dead letter with `error`.
+
+        Returns counts as `queue_ack` does; late receipts change nothing.
+        """
+        return await self._settle("nack", name, receipts, delay_s=delay_s, error=error)
+
+    async def queue_release(self, name: str, receipts: Receipts, *, delay_s: float = 0.0) -> dict[str, int]:
+        """Hand back notifications that were not tried: like `queue_nack`, without using up an attempt."""
+        return await self._settle("release", name, receipts, delay_s=delay_s)
+
+    async def queue_extend(
+        self, name: str, receipts: Receipts, *, lease_s: float = LEASE_S_DEFAULT
+    ) -> dict[str, int]:
+        """Let leases end `lease_s` from now. Returns counts as `queue_nack` does."""
+        return await self._settle("extend", name, receipts, lease_s=lease_s)
+
+    async def queue_dead_letters(
+        self, name: str, *, after: int = 0, max: int = RECEIVE_DEFAULT, raw: bool = False
+    ) -> QueueItems:
+        """Return the oldest dead letters with a sequence above `after`; empty at the end."""
+        fields = {"action": "dead", "name": name, "after": after, "max": max}
+        return items_of(await self._session.ask(Op.QUEUE, fields), raw)
+
+    async def queue_replay(self, name: str, sequences: Iterable[int] | None = None) -> int:
+        """Queue these dead letters again, or all of them, with new attempts; return how many."""
+        return int((await self._queue_request("replay", name, sequences=_listed(sequences)))["count"])
+
+    async def queue_purge(self, name: str, sequences: Iterable[int] | None = None) -> int:
+        """Delete these dead letters, or all of them; return how many."""
+        return int((await self._queue_request("purge", name, sequences=_listed(sequences)))["count"])
+
+    async def queue_rotate_secret(self, name: str) -> str:
+        """Return a new secret for a webhook. For a day, requests are also signed with the previous one."""
+        return str((await self._queue_request("rotate", name))["secret"])
+
+    async def queue_resume(self, name: str) -> dict[str, Any]:
+        """End a webhook's suspension and all retry delays; return the queue's description."""
+        return await self._queue_request("resume", name)
+
+    async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
+        reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
+        return dict(reply.header["result"])
+
+    async def _settle(self, action: str, name: str, given: Receipts, **fields: Any) -> dict[str, int]:
+        several = [given] if isinstance(given, QueueItem | str) or not isinstance(given, Iterable) else given
+        receipts = [one.receipt if isinstance(one, QueueItem) else one for one in several]
+        counts = {"settled": 0, "late": 0}
+        for first in range(0, len(receipts) or 1, RECEIPTS_MAX):
+            part = {"action": action, "name": name, "receipts": receipts[first : first + RECEIPTS_MAX]}
+            header = (await self._session.ask(Op.SETTLE, part | fields)).header
+            counts = {key: count + header[key] for key, count in counts.items()}
+        return counts
+
+    def _hand_back(self, name: str, request: Request) -> None:
+        if request.reply is not None and (receipts := request.reply.header["receipts"]):
+            self._session.post(Op.SETTLE, {"action": "release", "name": name, "receipts": receipts})
+
+
+def _listed(values: Any) -> Any:
+    """Return an iterable as a list. Other values pass through, for the cluster to refuse."""
+    return list(values) if isinstance(values, Iterable) and not isinstance(values, str) else values

@@ -1,0 +1,109 @@
+"""The notifications that a queue hands out, and their decoding."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.client.notifications import plain_event
+from pubsub_cluster.protocol.blocks import decode_blocks
+from pubsub_cluster.protocol.messages import Message
+
+
+class QueueItem(msgspec.Struct, omit_defaults=True):
+    """One event and the subscriptions of one owner that it matched, from a queue.
+
+    Attributes
+    ----------
+    owner : str
+    ids, handles : tuple
+        Of the matching subscriptions, by ascending handle.
+    event : object
+        As published, in JSON types. Do not modify it: items may share it.
+    matched_at : int
+        Microseconds since the epoch.
+    attempt : int
+        1 for the first delivery. For a dead letter, the deliveries made.
+    sequence : int
+        Numbers the queue's notifications. It stays the same on redelivery.
+    publisher, batch_id, event_index
+        With `owner`, the key by which to detect a repeat.
+    receipt : str or None
+        Settles this delivery. Dead letters have none.
+    metadata, expr : list or None
+        For each of `ids`, as it was when it matched, if the queue includes it.
+    error : str or None
+        Why a dead letter's last delivery failed.
+    """
+
+    owner: str
+    ids: tuple[str, ...]
+    handles: tuple[int, ...]
+    event: Any
+    matched_at: int
+    attempt: int
+    sequence: int
+    publisher: str
+    batch_id: str
+    event_index: int
+    receipt: str | None = None
+    metadata: list[Any] | None = None
+    expr: list[Any] | None = None
+    error: str | None = None
+
+
+class QueueItems(list[QueueItem]):
+    """The items of one `queue_receive`. Each owner's are in order."""
+
+    def by_owner(self) -> dict[str, list[QueueItem]]:
+        """Group the items by owner; from a queue with ``digest_s``, each group is one digest."""
+        groups: dict[str, list[QueueItem]] = {}
+        for item in self:
+            groups.setdefault(item.owner, []).append(item)
+        return groups
+
+
+def items_of(reply: Message, raw: bool = False) -> QueueItems:
+    """Decode a reply with notifications. With `raw`, JSON values stay encoded, as `msgspec.Raw`."""
+    header, items = reply.header, QueueItems()
+    decode: Callable[[bytes], Any] = msgspec.Raw if raw else msgspec.json.decode
+    receipts = header.get("receipts") or [None] * len(header["sequences"])
+    columns = zip(header["attempts"], header["sequences"], receipts, strict=True)
+    for block in decode_blocks(reply.buffers[0]):
+        events = {
+            index: decode(text) if raw or b'"$float"' not in text else plain_event(decode(text))
+            for index, text in block.events.items()
+        }
+        at, publisher, batch_id = block.matched_at, block.publisher, block.batch_id
+        new = [
+            QueueItem(
+                row.owner,
+                row.ids,
+                row.handles,
+                events[row.event_index],
+                at,
+                attempt,
+                sequence,
+                publisher,
+                batch_id,
+                row.event_index,
+                receipt,
+            )
+            for row, (attempt, sequence, receipt) in zip(block.rows, columns, strict=False)
+        ]
+        for name in header["include"]:
+            _include(new, name, {one: decode(text) for one, text in getattr(block, name).items()})
+        items += new
+    for item, error in zip(items, header.get("errors", ()), strict=False):
+        item.error = error
+    if header.get("digests"):
+        items.sort(key=attrgetter("owner"))
+    return items
+
+
+def _include(items: Iterable[QueueItem], name: str, values: Mapping[str, Any]) -> None:
+    for item in items:
+        setattr(item, name, [values.get(one) for one in item.ids])

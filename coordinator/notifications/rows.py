@@ -1,0 +1,65 @@
+"""Turns grouped matches into the rows of a block (`protocol.blocks`), a column at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import TypeVar
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.protocol.blocks import Row
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+_Item = TypeVar("_Item")
+
+
+def build_rows(
+    event: I8, owners: Iterable[str], offsets: I8, rows: I4, catalogue: CatalogueReader, skip_bytes: int
+) -> list[Row]:
+    """Return one row per notification.
+
+    Parameters
+    ----------
+    event : int64[k]
+    owners : iterable of str
+        Unqualified.
+    offsets : int64[k + 1]
+        Notification i has the matches ``offsets[i]`` to ``offsets[i + 1]``.
+    rows : int32[m]
+        Catalogue row of each match.
+    catalogue : CatalogueReader
+    skip_bytes : int
+        Size of the tenant's prefix in ids.
+    """
+    bounds = offsets.tolist()
+    handles = _grouped(catalogue.columns.handle.take(rows).tolist(), bounds)
+    ids = _grouped(_split(*catalogue.subscription_ids(rows, skip_bytes)), bounds)
+    return list(map(Row, event.tolist(), owners, handles, ids))
+
+
+def owner_names(catalogue: CatalogueReader, owner_idx: I4, skip_bytes: int = 0) -> list[str]:
+    """Return the names of owners, each without its first `skip_bytes`."""
+    columns = catalogue.columns
+    start = columns.owner_name_start.take(owner_idx) + skip_bytes
+    sizes = columns.owner_name_size.take(owner_idx) - skip_bytes
+    offsets = np.zeros(len(owner_idx) + 1, np.int64)
+    np.cumsum(sizes, out=offsets[1:])
+    text = columns.heap.take(np.repeat(start - offsets[:-1], sizes) + np.arange(offsets[-1]))
+    return _split(offsets, text.tobytes())
+
+
+def _split(offsets: I8, text: bytes) -> list[str]:
+    bounds = pairwise(offsets.tolist())
+    if not text.isascii():
+        return [text[first:stop].decode() for first, stop in bounds]
+    decoded = text.decode()
+    return [decoded[first:stop] for first, stop in bounds]
+
+
+def _grouped(items: list[_Item], bounds: list[int]) -> Iterable[tuple[_Item, ...]]:
+    if len(items) == len(bounds) - 1:  # one match each
+        return zip(items)
+    whole = tuple(items)
+    return [whole[first:stop] for first, stop in pairwise(bounds)]

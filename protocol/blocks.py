@@ -1,0 +1,63 @@
+"""Notifications in bulk, as they are stored and sent: MessagePack, with each event's JSON once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.protocol.messages import Buffer
+
+
+class Row(msgspec.Struct, array_like=True, gc=False):
+    """One notification: the subscriptions of one owner that an event matched, by ascending handle."""
+
+    event_index: int
+    owner: str
+    handles: tuple[int, ...]
+    ids: tuple[str, ...]
+
+
+class Block(msgspec.Struct, array_like=True, gc=False):
+    """Notifications of one publication. Names are as their tenant knows them.
+
+    Attributes
+    ----------
+    matched_at : int
+        Microseconds since the epoch.
+    events : dict of int to bytes
+        JSON by index in the publication.
+    rows : list of Row
+    metadata, expr : dict of str to bytes
+        JSON by subscription id, if a queue includes it.
+    """
+
+    publisher: str
+    batch_id: str
+    matched_at: int
+    events: dict[int, bytes]
+    rows: list[Row]
+    metadata: dict[str, bytes] = {}
+    expr: dict[str, bytes] = {}
+
+    def with_rows(self, rows: list[Row], include: Sequence[str] = ()) -> Block:
+        """Return a block with some of the rows, and only what they refer to."""
+        events = {index: self.events[index] for index in {row.event_index for row in rows}}
+        block = Block(self.publisher, self.batch_id, self.matched_at, events, rows)
+        for name in include:
+            texts = getattr(self, name)
+            setattr(block, name, {one: texts[one] for row in rows for one in row.ids if one in texts})
+        return block
+
+
+encode_blocks = msgspec.msgpack.Encoder().encode
+_decode_blocks = msgspec.msgpack.Decoder(list[Block]).decode
+
+
+def decode_blocks(frame: Buffer) -> list[Block]:
+    """Decode a list of blocks; raise `ProtocolError` if it is malformed."""
+    try:
+        return _decode_blocks(frame)
+    except msgspec.DecodeError as error:
+        raise ProtocolError("a frame of notifications cannot be read", seen=str(error)) from None

@@ -1,0 +1,102 @@
+"""The settings of a queue and the limits of its requests."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal, TypeVar
+
+import msgspec
+from msgspec import Meta
+
+from pubsub_cluster.language.errors import CallerError
+
+RECEIVE_DEFAULT, RECEIVE_MAX = 100, 10_000
+LEASE_S_DEFAULT = 30.0
+WAIT_S_MAX = 60.0
+DELAY_S_MAX = 31 * 86_400.0
+RECEIPTS_MAX = 100_000
+OWNERS_MAX = 100_000
+BACKLOG_DEFAULT = 10_000_000
+ATTEMPTS_DEFAULT, WEBHOOK_ATTEMPTS_DEFAULT, ATTEMPTS_MAX = 10, 13, 10_000
+ERROR_LENGTH_MAX = 200
+_Fields = TypeVar("_Fields", bound=msgspec.Struct)
+
+
+class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Where and how a queue's notifications are posted.
+
+    Attributes
+    ----------
+    body : {"notification", "event"}
+    batch_max : int
+        Above 1, each request has a JSON array of up to this many.
+    concurrency : int
+        Requests in flight.
+    """
+
+    url: Annotated[str, Meta(max_length=8_192)]
+    body: Literal["notification", "event"] = "notification"
+    batch_max: Annotated[int, Meta(ge=1, le=1_000)] = 1
+    headers: Annotated[dict[str, str], Meta(max_length=64)] = {}
+    timeout_s: Annotated[float, Meta(gt=0, le=120)] = 15.0
+    concurrency: Annotated[int, Meta(ge=1, le=64)] = 8
+
+
+class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What a queue takes and how it hands that out; see `Client.queue_put`. The outbox stores it."""
+
+    owners: Annotated[tuple[str, ...], Meta(min_length=1, max_length=OWNERS_MAX)] | None = None
+    owner_prefix: str | None = None
+    include: tuple[Literal["metadata", "expr"], ...] = ()
+    attempts_max: Annotated[int, Meta(ge=1, le=ATTEMPTS_MAX)] = ATTEMPTS_DEFAULT
+    on_full: Literal["refuse", "drop_oldest"] = "refuse"
+    backlog_max: Annotated[int, Meta(ge=1, le=1 << 40)] = BACKLOG_DEFAULT
+    digest_s: Annotated[float, Meta(ge=0, le=DELAY_S_MAX)] = 0.0
+    webhook: Webhook | None = None
+
+
+class Receive(msgspec.Struct, frozen=True):
+    """The options of a ``receive`` request."""
+
+    max: Annotated[int, Meta(ge=1, le=RECEIVE_MAX)] = RECEIVE_DEFAULT
+    wait_s: Annotated[float, Meta(ge=0, le=WAIT_S_MAX)] = 0.0
+    lease_s: Annotated[float, Meta(gt=0, le=DELAY_S_MAX)] = LEASE_S_DEFAULT
+
+
+class Settle(msgspec.Struct, frozen=True):
+    """The fields of a ``settle`` request."""
+
+    action: Literal["ack", "nack", "release", "extend"]
+    receipts: Annotated[list[str], Meta(max_length=RECEIPTS_MAX)]
+    delay_s: Annotated[float, Meta(ge=0, le=DELAY_S_MAX)] = 0.0
+    lease_s: Annotated[float, Meta(gt=0, le=DELAY_S_MAX)] = LEASE_S_DEFAULT
+    error: str | None = None
+
+
+class DeadLetters(msgspec.Struct, frozen=True):
+    """The options of the requests that list, replay or purge dead letters."""
+
+    after: Annotated[int, Meta(ge=0)] = 0
+    max: Annotated[int, Meta(ge=1, le=RECEIVE_MAX)] = RECEIVE_DEFAULT
+    sequences: Annotated[list[int], Meta(max_length=RECEIPTS_MAX)] | None = None
+
+
+def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:
+    """Convert JSON values to `kind`; raise `CallerError`, which names the field but never quotes a value."""
+    try:
+        return msgspec.convert(given, kind)
+    except msgspec.ValidationError as error:
+        fields = ", ".join(kind.__struct_fields__)
+        reason = str(error).replace("`$.", "`")
+        raise CallerError(f"invalid {what}", seen=reason, remedy=f"The fields are: {fields}.") from None
+
+
+def read_settings(given: Any) -> QueueSettings:
+    """Return the settings of a request; null stands for the default. Raises `CallerError`."""
+    if isinstance(given, dict):
+        given = {name: value for name, value in given.items() if value is not None}
+        if "webhook" in given:
+            given = {"on_full": "drop_oldest", "attempts_max": WEBHOOK_ATTEMPTS_DEFAULT, **given}
+    settings = read_fields(given, QueueSettings, "queue settings")
+    if settings.owners is not None and settings.owner_prefix is not None:
+        raise CallerError("a queue cannot have both `owners` and `owner_prefix`", remedy="Give one of them.")
+    return settings
