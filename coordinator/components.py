@@ -16,9 +16,11 @@ from pubsub_cluster.coordinator.activity.load import LoadMeter
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import BatchService
@@ -27,6 +29,8 @@ from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
 from pubsub_cluster.coordinator.handlers.listen import ListenHandler
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
+from pubsub_cluster.coordinator.handlers.queues import QueueHandler
+from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.handlers.schema import SchemaHandler
 from pubsub_cluster.coordinator.handlers.status import matching_status
 from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
@@ -44,6 +48,7 @@ from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
@@ -109,7 +114,8 @@ class Components:
         self.groups = GroupManager(resources.owner, *heard, config.schema, config.limits)
         clock = Clock(config.injected_clock, self.store.marks)
         self.matched = MatchCounters(lambda: self.registry.next_handle)
-        self.batches = BatchService(config, resources.slab, self.delivery, self.groups, clock)
+        self._open_queues()
+        self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner)
         self.retained = RetainedService(config, self.backend, self.batches.now_us)
@@ -154,17 +160,29 @@ class Components:
             outbox_damage_found=lambda count, records: self.durable.damage_found(count, records),
         )
 
-    def _open_handlers(self) -> None:
-        resources, config = self.resources, self.config
-        self.durable = self.delivery.durable = DurableService(
-            OutboxStore(resources.data_dir, config.durability, self.store.was_interrupted),
+    def _open_queues(self) -> None:
+        config, frontend = self.config, self.frontend
+        self.durable = DurableService(
+            OutboxStore(self.resources.data_dir, config.durability, self.store.was_interrupted),
             OutboxQuotas.of(config),
-            self.delivery.keep,
+            RuleTextCache(self.resources, self.registry, self.store).of,
             self.delivery.pushed,
-            self.frontend.offer,
-            self.frontend.send,
+            frontend.offer,
             lambda record, error: self.publishing.kept(record, error),
         )
+        self.receivers = ReceiverHandler(self.durable, self.delivery.keep, frontend.send)
+        self.webhook_feed = WebhookFeed(self.durable.outbox.queues, frontend.send)
+        self.durable.on_backlog = self.webhook_feed.touch
+        self.queue_handler = QueueHandler(
+            durable=self.durable,
+            feed=self.webhook_feed,
+            limits=config.limits,
+            reply=frontend.send,
+            check_webhook=lambda webhook: None,
+        )
+
+    def _open_handlers(self) -> None:
+        resources = self.resources
         self.accounts = AccountHandler(
             resources=self.resources,
             access=self.access,
@@ -172,7 +190,7 @@ class Components:
             backend=self.backend,
             multicast=self.multicast,
             subscription_quotas=SubscriptionQuotas(self.access.accounts, self.registry, self.store),
-            publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.receivers),
+            publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.queues),
         )
         self.accounts.listen()
         self.ledger = Ledger(
@@ -212,7 +230,9 @@ class Components:
         self.changes = self.change_handler.queue
         self._compiler = Compiler(self.backend)
         self.changes.compile_with(self._compiler)
-        self.listen_handler = ListenHandler(config=self.config, delivery=self.delivery, durable=self.durable)
+        self.listen_handler = ListenHandler(
+            config=self.config, delivery=self.delivery, durable=self.receivers
+        )
         self.schema_handler = SchemaHandler(
             config=self.config,
             store=self.store,
@@ -260,12 +280,17 @@ class Components:
             "multicast": {**self.multicast.status(), "forming": self.groups.status()},
             "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
             "access": self.access.status(self.config.listen),
-            "durable_receivers": self.durable.status(),
+            **self.delivery_status(None),
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),
             "durable": self.maintenance.status(),
             "encoder": self.layouts.encoder(),
         }
+
+    def delivery_status(self, tenant: str | None) -> dict[str, Any]:
+        """Return the status of the receivers and queues of one tenant, or of all."""
+        queues = queue_status(self.durable, tenant, time.monotonic())
+        return {"durable_receivers": self.receivers.status(tenant), "delivery_queues": queues}
 
     def _children(self) -> Iterator[Watched]:
         """Yield every child process. The scheduler has its own deadlines for workers."""
@@ -284,6 +309,7 @@ class Components:
             "notifications_dropped": self.delivery.dropped,
             "notifications_missed": self.listen_handler.missed_count,
             "durable_dropped": self.durable.outbox.dropped.total(),
+            "queue_refused": self.durable.refused.total(),
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
             "retained_lost": self.retained.lost,
             "unresponsive_children": self.watchdog.kill_count,

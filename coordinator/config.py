@@ -34,6 +34,7 @@ MINIMUMS: dict[str, float] = {
     "snapshot_after": 1,
     "broadcast_ring_bytes": 1 << 16,
     "durable_receivers_max": 0,
+    "queues_max": 0,
 }
 MAXIMUMS: dict[str, float] = {"self_check_rows": 10_000}  # checks delay the tuner's other work
 DURABILITIES = ("full", "normal")
@@ -95,7 +96,10 @@ class ClusterConfig:
         Limits on the number and total bytes of notifications stored per durable receiver. The oldest are
         dropped first.
     durable_all_bytes_max : int
-        Maximum bytes stored on disk for all durable receivers. The oldest notifications are dropped first.
+        Maximum bytes stored on disk for all queues and durable receivers. The oldest notifications are
+        dropped first, except from queues that refuse publications instead.
+    queues_max : int
+        Maximum number of queues across all tenants.
     broadcast_ring_bytes : int
         Size in bytes of the shared-memory ring for multicast. A listener that falls further behind than this
         loses notifications.
@@ -149,6 +153,7 @@ class ClusterConfig:
     http: str | None = None
     http_cert: str | None = None
     http_key: str | None = None
+    queues_max: int = 100_000
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:

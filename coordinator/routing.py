@@ -88,6 +88,8 @@ class RequestRouter:
                 return parts.change_handler.submit(identity, message, op, who)
             case Op.LISTEN | Op.UNLISTEN | Op.ACKNOWLEDGE | Op.FORGET as op:
                 return parts.listen_handler.answer(identity, message, op, who)
+            case Op.QUEUE | Op.RECEIVE | Op.SETTLE as op:
+                return parts.queue_handler.answer(identity, message, op, who, now_s)
             case Op.DESCRIBE:
                 with_text = header.get("expressions") is True
                 return Reply(
@@ -166,4 +168,4 @@ class RequestRouter:
         else:
             status = parts.accounts.tenant_status(tenant)
             status["subscriptions"] = status["usage"]["subscriptions"]
-        return {**status, "durable_receivers": parts.durable.status(tenant)}
+        return {**status, **parts.delivery_status(tenant)}

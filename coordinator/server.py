@@ -167,7 +167,7 @@ class Coordinator:
             durable.poll()
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
-        durable.work()
+        durable.work(now_s)
         self.carry_out(parts.building.epochs.work())
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
@@ -213,6 +213,7 @@ class Coordinator:
         self._report_ready()  # a resize may have removed the last worker that was starting
         parts.delivery.tick(now_s)
         parts.durable.tick(now_s)
+        parts.webhook_feed.tick(now_s)
         parts.watchdog.tick(now_s)
         parts.incidents.tick(now_s)
         parts.retained.tick(now_s)

@@ -11,6 +11,7 @@ INCIDENTS = {
     "notifications_dropped": "notifications dropped for slow listeners",
     "notifications_missed": "notifications that listeners have missed",
     "durable_dropped": "durable notifications dropped",
+    "queue_refused": "publications refused by a full queue",
     "write_failures": "failed writes",
     "retained_lost": "retained events lost",
     "unresponsive_children": "unresponsive processes killed",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import builtins
+import math
 import time
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -69,6 +71,9 @@ class QueueCalls:
             "digest_s": digest_s,
             "webhook": dict(webhook) if isinstance(webhook, Mapping) else webhook,
         }
+        for field in ("attempts_max", "backlog_max", "digest_s"):
+            if isinstance(value := settings[field], float) and not math.isfinite(value):  # null in JSON
+                raise CallerError(f"`{field}` must be finite", seen=str(value))
         return await self._queue_request("put", name, settings=settings)
 
     async def queue_get(self, name: str) -> dict[str, Any]:
@@ -125,9 +130,9 @@ class QueueCalls:
                 request.on_finish = partial(self._hand_back, name, request)
                 self._hand_back(name, request)
                 raise
-            items = items_of(await session.wait(request), raw)
-            wait_s = end_s - time.monotonic()
-            if items or wait_s <= 0:
+            reply = await session.wait(request)
+            items, wait_s = items_of(reply, raw), builtins.max(0.0, end_s - time.monotonic())
+            if items or not (wait_s or reply.header["more"]):
                 return items
 
     async def queue_ack(self, name: str, receipts: Receipts) -> dict[str, int]:

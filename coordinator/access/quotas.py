@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.receivers import Receivers
+from pubsub_cluster.coordinator.delivery.durable.queues import Queues
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.errors import QuotaError
@@ -88,8 +88,8 @@ class PublishQuotas:
     into debt, so that no legal batch is refused forever.
     """
 
-    def __init__(self, accounts: Accounts, receivers: Receivers) -> None:
-        self._accounts, self._receivers = accounts, receivers
+    def __init__(self, accounts: Accounts, queues: Queues) -> None:
+        self._accounts, self._queues = accounts, queues
         self._spent: dict[str, tuple[float, float]] = {}  # events missing from the bucket, and when
         self._events: Counter[str] = Counter()
 
@@ -100,7 +100,7 @@ class PublishQuotas:
             return
         for name, used in self._backlog(tenant).items():
             if name in limits and used >= limits[name]:
-                remedy = "Acknowledge notifications, forget unused receivers"
+                remedy = "Acknowledge notifications, remove unused queues and receivers"
                 raise _exceeded(name, used, limits[name], remedy, retry_after_s=BACKLOG_RETRY_AFTER_S)
         if rate := limits.get("event_rate"):
             excess = self._spent_at(tenant, rate, now_s) + min(event_count, rate) - rate
@@ -123,10 +123,10 @@ class PublishQuotas:
         return max(0.0, spent - (now_s - at_s) * rate)
 
     def _backlog(self, tenant: str) -> dict[str, int]:
-        receivers = self._receivers.of_tenant(tenant)
+        queues = self._queues.of_tenant(tenant)
         return {
-            "durable_backlog": sum(one.next - one.head for one in receivers),
-            "durable_bytes": sum(one.size_bytes for one in receivers),
+            "durable_backlog": sum(one.held_count for one in queues),
+            "durable_bytes": sum(one.size_bytes for one in queues),
         }
 
 

@@ -78,6 +78,10 @@ RULES: dict[str, Rule] = {
     Op.UNLISTEN: _SUBSCRIBER,
     Op.ACKNOWLEDGE: _SUBSCRIBER,
     Op.FORGET: _SUBSCRIBER,
+    Op.QUEUE: _SUBSCRIBER,  # not logged: its settings may have secrets
+    Op.RECEIVE: _SUBSCRIBER,
+    Op.SETTLE: _SUBSCRIBER,
+    **{f"queue {action}": _READER for action in ("get", "list", "dead", "replay", "purge", "resume")},
     Op.DESCRIBE: _READER,
     Op.LIST: _READER,
     Op.STATS: _READER,
@@ -101,7 +105,10 @@ RULES: dict[str, Rule] = {
     Op.JOB: _NO_ACCOUNT._replace(is_logged=False),
     Op.ACCOUNT: _NO_ACCOUNT,
     Op.STOP: _NO_ACCOUNT,
+    "queue watch": _NO_ACCOUNT._replace(is_logged=False),
+    "queue suspend": _NO_ACCOUNT._replace(is_logged=False),
 }
+_LOCAL_ONLY = (Op.ACCOUNT, "queue watch", "queue suspend")  # not even on an open TCP port
 
 
 def request_type(op: str, header: Mapping[str, Any]) -> str:
@@ -113,7 +120,7 @@ def request_type(op: str, header: Mapping[str, Any]) -> str:
 def authorise(who: Principal, request: str) -> Rule:
     """Return the rule that permits a request type, or raise `ForbiddenError`."""
     rule = RULES.get(request, _NO_ACCOUNT)
-    if who.is_local_owner or (who.account is None and request != Op.ACCOUNT):
+    if who.is_local_owner or (who.account is None and request not in _LOCAL_ONLY):
         return rule
     if not rule.roles:
         raise ForbiddenError(

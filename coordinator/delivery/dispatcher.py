@@ -13,8 +13,6 @@ from typing import Any, TypeAlias
 import numpy as np
 import orjson
 
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService, check_record_size
 from pubsub_cluster.coordinator.delivery.multicast.sender import Bools, GroupLocator, Multicast
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listener, Listeners
@@ -25,7 +23,7 @@ from pubsub_cluster.coordinator.notifications.notifications import (
 )
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import LimitError, PubSubError
+from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, notify_frames
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -51,8 +49,6 @@ class Dispatcher:
     ----------
     sent, dropped : int
         Notifications since the start.
-    durable : DurableService or None
-        Set after construction.
     unmatched : dict of str to UnmatchedNotifier
         Listeners for unmatched events, by tenant.
     """
@@ -65,7 +61,6 @@ class Dispatcher:
         self.listeners = Listeners()
         self.counters = DeliveryCounters()
         self.unmatched: dict[str, UnmatchedNotifier] = {}
-        self.durable: DurableService | None = None
         self.sent = 0
         self.dropped = 0
         self._now_s = self._swept_at_s = 0.0
@@ -73,12 +68,7 @@ class Dispatcher:
     @property
     def active(self) -> bool:
         """Whether there are any listeners, present or expected back, or durable receivers."""
-        return self.listeners.has_owners or self.keeps
-
-    @property
-    def keeps(self) -> bool:
-        """True when there are durable receivers."""
-        return self.durable is not None and self.durable.active
+        return self.listeners.has_owners
 
     def listen(
         self, identity: bytes, owner: str, now_s: float = 0.0, takes_records: bool = False
@@ -144,40 +134,22 @@ class Dispatcher:
         batch_id: str,
         events_json: Callable[[list[int]], list[bytes]],
         locate: GroupLocator | None = None,
-        fingerprint: int = 0,
-    ) -> int:
+    ) -> None:
         """Send each listener its matches from one publication.
 
         Each event is encoded once. Notifications beyond `NOTIFIED_SIZE_BYTES_MAX` are dropped, and the loss
-        is reported later. `fingerprint` identifies the batch's content for durable receivers.
-
-        Returns the outbox record that the publisher's reply must wait for, or 0.
-
-        Raises
-        ------
-        BusyError, LimitError, StoreError
-            The durable notifications cannot be stored; nothing was sent.
+        is reported later.
         """
         notified = build_notifications(merged, self.listeners, catalogue, owner_count)
         if notified is None:
-            return 0
+            return
         events = notified.events.tolist()
         event_json = dict(zip(events, events_json(events), strict=True))
-        try:
-            record = (
-                self._keep(notified, catalogue, (publisher, batch_id, fingerprint), event_json)
-                if self.keeps
-                else 0
-            )
-        except PubSubError:
-            self.listeners.uncount(notified.number)
-            raise
         fields = {"publisher": unqualified(publisher), "batch_id": batch_id}
         gone = np.zeros(len(notified.event), np.bool_)
         if tenant_of(publisher) == DEFAULT_TENANT:  # only its listeners read multicast
             gone = self.multicast.send(notified, catalogue, fields, event_json, locate, self.counters)
         self._unicast_rest(notified, gone, catalogue, fields, event_json)
-        return record
 
     def _unicast_rest(
         self,
@@ -207,30 +179,6 @@ class Dispatcher:
                     self._count_dropped(number, len(mine))
                 elif mine:
                     self._push(listener, number, fields, mine)
-
-    def _keep(
-        self,
-        notified: NotificationBatch,
-        catalogue: CatalogueReader,
-        key: tuple[str, str, int],
-        event_json: Texts,
-    ) -> int:
-        """Store the notifications of owners with durable receivers."""
-        assert self.durable is not None
-        kept = np.repeat(self.listeners.is_kept[notified.number], np.diff(notified.offsets))
-        rows = notified.rows[kept]
-        check_record_size(int(catalogue.id_sizes(rows).sum()) + 2 * len(rows))  # a cheap lower bound
-        places: dict[int, int] = {}
-        parts: dict[str, list[Entry]] = {}
-        for number, entries in _by_number(notified, np.flatnonzero(self.listeners.is_kept[notified.number])):
-            part = parts[self.listeners.heard(number).owner] = []
-            for entry in entries:
-                place = places.setdefault(int(notified.event[entry]), len(places))
-                part.append(Entry(place, *_matches(notified, entry, catalogue)))
-        if not parts:
-            return 0
-        body = Body([(event_idx, event_json[event_idx]) for event_idx in places], parts)
-        return self.durable.keep(*key, body)
 
     def _push(
         self, listener: Listener, number: int, fields: dict[str, Any], body: list[dict[str, Any]]

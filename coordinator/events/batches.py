@@ -14,6 +14,8 @@ import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.publish_queue import (
@@ -67,11 +69,17 @@ class BatchService:
     """Places batches, and turns their results into replies and notifications."""
 
     def __init__(
-        self, config: ClusterConfig, slab: BatchSlab, delivery: Dispatcher, groups: GroupManager, clock: Clock
+        self,
+        config: ClusterConfig,
+        slab: BatchSlab,
+        delivery: Dispatcher,
+        durable: DurableService,
+        groups: GroupManager,
+        clock: Clock,
     ) -> None:
         self._config = config
         self._slab = slab
-        self._delivery = delivery
+        self._delivery, self._durable = delivery, durable
         self._groups = groups
         self.clock = clock
         self.open: dict[int, OpenBatch] = {}
@@ -138,7 +146,7 @@ class BatchService:
         try:
             answered = _replies(batch)
             delivery = self._delivery
-            if delivery.unmatched or delivery.active:
+            if delivery.unmatched or delivery.active or self._durable.active:
                 answered = [
                     (publication, self._notify(batch, publication, reply, span))
                     for (publication, reply), span in zip(answered, batch.spans(), strict=True)
@@ -157,31 +165,40 @@ class BatchService:
         if publication.is_repeat or publication.is_dry_run or reply.error is not None:
             return reply
         merged = batch.matches(*span)
+        _, publisher, batch_id = publication.key
+        json_of = partial(events_as_json, publication.form.batch, publication.buffers)
+        if self._durable.active:  # first, because a refused batch must notify nobody
+            origin = publisher, batch_id, publication.fingerprint, batch.now_us
+            try:
+                record = self._durable.keep(
+                    Matched(*origin, merged, batch.catalogue, batch.counts.owners, json_of)
+                )
+            except PubSubError as error:
+                return Reply({}, error=error)
+            except Exception as error:
+                log.exception("could not store notifications for batch %s from %s", batch_id, publisher)
+                return defect("notifications could not be stored", error)
+            reply = msgspec.structs.replace(reply, waits_for=record) if record else reply
         if self._delivery.unmatched:
             self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
         if not self._delivery.active:
             return reply
-        _, publisher, batch_id = publication.key
         try:
-            record = self._delivery.notify(
+            self._delivery.notify(
                 merged,
                 batch.catalogue,
                 batch.counts.owners,
                 publisher,
                 batch_id,
-                lambda event_idxs: events_as_json(publication.form.batch, publication.buffers, event_idxs),
+                json_of,
                 lambda event_idxs: self._groups.of_events(
                     publication.form.batch, publication.buffers, event_idxs
                 ),
-                publication.fingerprint,
             )
-        except PubSubError as error:
-            return Reply({}, error=error)
-        except Exception as error:
+        except Exception:
             log.exception("could not send notifications for batch %s from %s", batch_id, publisher)
             self._delivery.dropped += 1
-            return defect("notifications could not be sent", error) if self._delivery.keeps else reply
-        return msgspec.structs.replace(reply, waits_for=record) if record else reply
+        return reply
 
     def _notify_unmatched(self, publication: Publication, merged: Merged, refused: list[int]) -> None:
         notifier = self._delivery.unmatched.get(publication.tenant)

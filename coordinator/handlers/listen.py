@@ -9,7 +9,7 @@ from typing import Any
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.tenants import DEFAULT_SCOPE
@@ -24,7 +24,7 @@ class ListenHandler:
 
     config: ClusterConfig
     delivery: Dispatcher
-    durable: DurableService
+    durable: ReceiverHandler
     missed_count: int = 0  # live notifications that listeners have reported as lost, wherever that happened
 
     def ping(self, header: dict[str, Any], who: Principal) -> Reply:

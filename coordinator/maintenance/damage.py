@@ -62,6 +62,12 @@ class DamageReport(msgspec.Struct):
         if len(self.examples) < EXAMPLES_MAX:
             self.examples.append(description[:EXAMPLE_LENGTH_MAX])
 
+    def add_record(self, number: int) -> None:
+        """Count a damaged part of an outbox record."""
+        self.add("outbox", f"{OUTBOX_FILE}: record {number} has a wrong checksum")
+        if len(self.outbox_records) < RECORD_NUMBERS_MAX:
+            self.outbox_records.append(number)
+
     @contextlib.contextmanager
     def counting(self, part: str) -> Iterator[None]:
         """Count a `StoreError` of the block."""
@@ -115,17 +121,24 @@ def _check_outbox(data_dir: Path, report: DamageReport) -> None:
     with check_outbox(data_dir, "full").peeking() as connection:
         connection.execute("BEGIN")  # the counts and the rows must be of one moment
         state = read_state(connection, outbox_format.OutboxState)
-        outbox_format.read_receivers(connection, state)
+        outbox_format.read_queues(connection, state)
         missing_count = state.record_count
         for number, header in outbox_format.scan_headers(connection):
             missing_count -= 1
-            if header is None or outbox_format.read_record(connection, number) is None:
-                report.add("outbox", f"{OUTBOX_FILE}: record {number} has a wrong checksum")
-                if len(report.outbox_records) < RECORD_NUMBERS_MAX:
-                    report.outbox_records.append(number)
+            if header is None or outbox_format.read_chunk(connection, number, 0) is None:
+                report.add_record(number)
         if missing_count > 0:
             description = f"{missing_count} of {state.record_count} records are missing"
             report.add("outbox", f"{OUTBOX_FILE}: {description}", missing_count)
+        missing_count = state.chunk_count
+        for number, is_intact in outbox_format.scan_chunks(connection):
+            missing_count -= 1
+            if not is_intact:
+                report.add_record(number)
+        if missing_count > 0:
+            report.add("outbox", f"{OUTBOX_FILE}: {missing_count} chunks are missing", missing_count)
+        if damaged_count := sum(one is None for one in outbox_format.scan_progress(connection)):
+            report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} progress rows are damaged", damaged_count)
         if not report.outbox:
             check_structure(connection)
 

@@ -218,10 +218,6 @@ class Listeners:
             numbers = known[owner_idx]
         return numbers
 
-    def uncount(self, number: npt.NDArray[np.int32]) -> None:
-        """Roll back one sequence number for each occurrence in `number`."""
-        np.subtract.at(self.sequences, number, np.uint64(1))
-
     def _free_number(self) -> int:
         number = len(self._by_number)
         if self._free_numbers and number >= NUMBERS_MIN:

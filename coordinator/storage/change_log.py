@@ -207,19 +207,19 @@ class ChangeLog:
         StoreError
             When the file cannot be read.
         """
-        found: dict[int, bytes] = {}
-        group: dict[int, bytes | None] = {}
+        wanted = set(versions)
+        changes = (change for change in self.changes_near(wanted) if change.version in wanted)
+        return {change.version: change.expression for change in changes if change.expression is not None}
+
+    def changes_near(self, versions: Iterable[int]) -> Iterator[Change]:
+        """Yield the changes of some versions and all that share a row with them; raises `StoreError`."""
+        reached = 0
         with self.reading() as connection:
             for version in sorted(versions):
-                if version not in group:
-                    group = {
-                        change.version: change.expression
-                        for row in select_rows(connection, _COVERING, version)
-                        for change in decode_changes(intact(row).body, self.path)
-                    }
-                if (expression := group.get(version)) is not None:
-                    found[version] = expression
-        return found
+                for row in select_rows(connection, _COVERING, version) if version > reached else ():
+                    found = intact(row)
+                    reached = found.last_version
+                    yield from decode_changes(found.body, self.path)
 
     def state(self) -> LogState:
         """Return what the log holds besides changes."""

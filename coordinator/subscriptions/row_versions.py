@@ -95,6 +95,12 @@ class RowVersions:
         self._first_row.frombytes(first.astype(np.int64).tobytes())
         self._distance.frombytes(distance[first].astype(np.int64).tobytes())
 
+    def versions_of(self, rows: I4) -> npt.NDArray[np.int64]:
+        """Return the versions that made rows which were added."""
+        self.settle()
+        run = np.searchsorted(np.frombuffer(self._first_row, np.int64), rows, side="right") - 1
+        return np.frombuffer(self._distance, np.int64)[run] + rows
+
     def version_of(self, row: int) -> int:
         """Return the version that made a row which was added."""
         self.settle()

@@ -26,7 +26,7 @@ import zmq
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Origin
 from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked

@@ -4,20 +4,62 @@ from __future__ import annotations
 
 import select
 import time
+from array import array
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import orjson
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
+from pubsub_cluster.coordinator.delivery.durable.intake import Routed
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
+from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.language.tenants import unqualified
+from pubsub_cluster.protocol.blocks import Block, Row
 
 WAIT_S_MAX = 60.0
 TICK_S = 0.2  # of the service's clock, so that all its periodic work is due in each turn
+
+
+def stage(outbox: Outbox, batch_id: str, counts: dict[str, int], size_bytes: int = 1, record_bytes: int = 1):
+    """Stage `counts[owner]` notifications of `size_bytes` each; return the header, or None if none is new."""
+    shares = [
+        StoredShare(queue.number, count, count * size_bytes, None, digest=count)
+        for owner, count in counts.items()
+        for queue in outbox.queues.taking(owner)
+        if queue.is_open
+    ]
+    header = RecordHeader(0, "p", batch_id, 7, shares, [max(counts.values())], [record_bytes])
+    header = outbox.without_known(header)
+    return outbox.stage(header) if header.shares else None
+
+
+def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("ann",), fingerprint=0) -> int:
+    """Store a notification for each event and owner, one chunk per event; return the record's number."""
+    blocks = [
+        Block(
+            "p",
+            batch_id,
+            0,
+            {index: event},
+            [Row(index, unqualified(owner), (7,), ("s7",)) for owner in owners],
+        )
+        for index, event in enumerate(events)
+    ]
+    size_bytes = sum(len(event) + 32 for event in events)
+    shares = [
+        StoredShare(queue.number, len(events), size_bytes, places.tobytes())
+        for at, owner in enumerate(owners)
+        for places in [array("I", range(at, len(owners) * len(events), len(owners)))]
+        for queue in service.outbox.queues.taking(owner)
+        if queue.is_open
+    ]
+    return service.store_routed("p", batch_id, fingerprint, Routed(blocks, shares))
 
 
 class OutboxDriver:
@@ -36,14 +78,16 @@ class OutboxDriver:
                 lambda *_: None,
                 lambda *_: None,
                 self._send,
-                lambda _, frames: self._replies.append(orjson.loads(frames[1])),
                 self._kept.__setitem__,
+            )
+            self.receivers = ReceiverHandler(
+                self.service, lambda *_: None, lambda _, frames: self._replies.append(orjson.loads(frames[1]))
             )
             self.service.start()
         except BaseException:
             self.store.close()
             raise
-        self.status = self.service.status
+        self.status = self.receivers.status
 
     def __enter__(self) -> OutboxDriver:
         return self
@@ -63,7 +107,7 @@ class OutboxDriver:
             self.service.poll()
             self.service.tick(self._now_s)
             while self.service.busy:
-                self.service.work()
+                self.service.work(self._now_s)
             if condition():
                 return
             assert time.monotonic() < deadline_s, self.status()
@@ -77,31 +121,29 @@ class OutboxDriver:
 
     def create(self, owner: str) -> None:
         """Create an owner's receiver and leave it disconnected."""
-        assert "error" not in self._reply(self.service.listen(b"c", "r", owner, "mailer", None))
-        self.service.unlisten(b"c", owner, "mailer")
+        assert "error" not in self._reply(self.receivers.listen(b"c", "r", owner, "mailer", None))
+        self.receivers.unlisten(b"c", owner, "mailer")
 
     def forget(self, owner: str) -> None:
         """Remove an owner's receiver."""
-        assert self._reply(self.service.forget(b"c", "r", owner, "mailer")).get("forgotten")
+        assert self._reply(self.receivers.forget(b"c", "r", owner, "mailer")).get("forgotten")
 
     def publish(
         self, batch_id: str, events: list[Any], owners: tuple[str, ...] = ("ann",), fingerprint: int = 0
     ) -> StoreError | None:
         """Queue events for owners; return the error of the commit."""
-        entries = [Entry(place, [7], ["s7"]) for place in range(len(events))]
-        body = Body(list(enumerate(map(orjson.dumps, events))), dict.fromkeys(owners, entries))
-        record = self.service.keep("p", batch_id, fingerprint, body)
+        record = keep(self.service, batch_id, list(map(orjson.dumps, events)), owners, fingerprint)
         self.until(lambda: not record or record in self._kept)
         return self._kept.pop(record, None)
 
     def receive(self, owner: str) -> list[tuple[int, str, Any]]:
         """Return sequence, batch id and event of all that waits for an owner; acknowledge nothing."""
-        receiver = self.service.outbox.receivers.find(owner, "mailer")
+        receiver = self.service.outbox.queues.find(owner, "mailer")
         assert receiver is not None
         self._pushes.clear()
-        self.service.listen(b"c", "r", owner, "mailer", 10_000)
-        self.until(lambda: receiver.pushed > receiver.kept)
-        self.service.unlisten(b"c", owner, "mailer")
+        self.receivers.listen(b"c", "r", owner, "mailer", 10_000)
+        self.until(lambda: not any(receiver.shares.since(receiver.pushed)))
+        self.receivers.unlisten(b"c", owner, "mailer")
         return [
             (one["sequence"], push["batch_id"], one["event"])
             for push in self._pushes
@@ -110,7 +152,7 @@ class OutboxDriver:
 
     def acknowledge(self, owner: str, sequence: int) -> None:
         """Acknowledge up to a sequence, and wait until that is stored."""
-        receiver = self.service.outbox.receivers.find(owner, "mailer")
+        receiver = self.service.outbox.queues.find(owner, "mailer")
         assert receiver is not None
-        self.service.acknowledge(receiver.number, sequence)
+        self.receivers.acknowledge(receiver.number, sequence)
         self.until(lambda: not self.service._settling)

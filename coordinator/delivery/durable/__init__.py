@@ -1,4 +1,4 @@
-"""Stores notifications until their receivers acknowledge them.
+"""Stores notifications in queues until they are acknowledged.
 
 Start with `service`.
 """

@@ -1,119 +1,49 @@
-"""Tracks notifications until durable receivers acknowledge them; a pure state machine.
+"""Tracks notifications until they are settled; a pure state machine.
 
-A *receiver* is identified by an owner and a name. A *record* holds all durable notifications of one
-publication, and a *share* is one receiver's part of it. Each receiver's sequence numbers start at 1, and its
-queue is the contiguous range ``head`` to ``next - 1``. Acknowledgements are cumulative and quotas evict the
-oldest entries, so the queue shrinks only from the front and a gap in the sequence means loss.
+A *record* holds all stored notifications of one publication, and a *share* is one queue's part of it. Each
+queue numbers its notifications from 1. A notification is *settled* once it is acknowledged, purged or
+dropped; a share is closed when all of its notifications are, and a record is deleted with its last share.
 
-A record is sent only after it is `committed`. If its write `failed`, it and all later records are rolled
-back; only then are sequence numbers reused.
+A record is handed out only after it is `committed`. If its write `failed`, it and all later records are
+rolled back; only then are sequence numbers reused.
 """
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Iterable, Mapping, Sequence
+from array import array
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import NamedTuple
 
-from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.durable.receivers import (
-    Receiver,
-    Receivers,
-    Record,
-    Share,
-    StoredReceiver,
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage
+from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Record, Share
+from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Progress,
+    RecordHeader,
+    Settled,
+    StoredQueue,
+    StoredShare,
 )
-from pubsub_cluster.coordinator.tenant_share import check_share
-from pubsub_cluster.language.errors import LimitError, ProtocolError
-from pubsub_cluster.language.tenants import tenant_of
+from pubsub_cluster.language.errors import ProtocolError
 
-KNOWN_EVENTS_MAX = 200_000
-"""Recent events remembered from before a restart, to deduplicate retried publications."""
-
-
-class OutboxQuotas(NamedTuple):
-    """Limits on the size of the outbox.
-
-    Attributes
-    ----------
-    receivers_max : int
-    notifications_max, size_bytes_max : int
-        Per receiver; the oldest are dropped first. One publication is kept regardless of size.
-    shares_max, all_size_bytes_max : int
-        Across all receivers; the tenant with the largest backlog loses its oldest record first.
-    """
-
-    receivers_max: int = 1_000
-    notifications_max: int = 100_000
-    size_bytes_max: int = 256 << 20
-    shares_max: int = 1_000_000
-    all_size_bytes_max: int = 4 << 30
-
-    @classmethod
-    def of(cls, config: ClusterConfig) -> OutboxQuotas:
-        """Return the configured quotas."""
-        return cls(
-            config.durable_receivers_max,
-            config.durable_notifications_max,
-            config.durable_bytes_max,
-            all_size_bytes_max=config.durable_all_bytes_max,
-        )
-
-
-class StoredShare(NamedTuple):
-    """A share as it is stored."""
-
-    receiver: int
-    first: int
-    event_idxs: list[int]
-    size_bytes: int
-
-
-class RecordHeader(NamedTuple):
-    """What a start needs to know of a stored record.
-
-    Attributes
-    ----------
-    size_bytes, body_crc : int
-        Of the body.
-    fingerprint : int or None
-        Of the batch's content; None if an earlier release stored the record.
-    """
-
-    number: int
-    publisher: str
-    batch_id: str
-    size_bytes: int
-    shares: list[StoredShare]
-    fingerprint: int | None
-    body_crc: int
-
-
-class Staged(NamedTuple):
-    """An uncommitted record and its shares."""
-
-    number: int
-    shares: list[StoredShare]
+KNOWN_SHARES_MAX = 200_000
+"""Recent shares remembered from before a restart, to deduplicate retried publications."""
+TRIMMED_SHARES_MAX = 64  # with more open shares, a record is not searched for unneeded chunks
 
 
 class Push(NamedTuple):
-    """The next range of notifications to send to a receiver from one record."""
+    """The next range of notifications to send to a receiver from one share."""
 
-    receiver: Receiver
-    record: int
+    receiver: Queue
+    share: Share
     sequence: int
     count_max: int
 
 
-class Settled(NamedTuple):
-    """A checkpoint to persist: advanced receivers and records that can be deleted."""
-
-    receivers: list[StoredReceiver]
-    finished: list[int]
-
-
 class Outbox:
-    """All durable receivers and their pending notifications.
+    """All queues and their unsettled notifications.
 
     Parameters
     ----------
@@ -122,269 +52,217 @@ class Outbox:
     Attributes
     ----------
     dropped : Counter of str
-        Notifications dropped so far by tenant, including those of forgotten receivers.
+        Notifications dropped so far by tenant, including those of deleted queues.
     """
 
     def __init__(self, bounds: OutboxQuotas) -> None:
-        self._bounds = bounds
-        self.receivers = Receivers()
-        self._records: dict[int, Record] = {}  # the oldest first
-        self._known: dict[tuple[str, str, int | None], dict[int, set[int]]] = {}
-        self._moved: set[Receiver] = set()
-        self._finished: list[int] = []
-        self._next_record = self._next_receiver = 1
-        self.size_bytes = self.share_count = 0
+        self.bounds = bounds
+        self.queues = Queues()
+        self.usage = Usage()
         self.dropped: Counter[str] = Counter()
+        self._records: OrderedDict[int, Record] = OrderedDict()  # the oldest first
+        self._known: dict[tuple[str, str, int | None], set[tuple[int, int]]] = {}  # queues and digests
+        self._next_record = self._next_queue = 1
+        # What the next checkpoint has to cover:
+        self._moved: set[Queue] = set()
+        self._changed: dict[Share, Queue] = {}
+        self._thinned: set[Record] = set()
+        self._finished: list[int] = []
+        self._failed: Settled | None = None
 
     # ---- the start -----------------------------------------------------------------------------
 
     def restore(
         self,
-        receivers: Sequence[StoredReceiver],
-        records: Iterable[RecordHeader],
-        last_receiver: int,
-        forgotten_dropped: Mapping[str, int] | None = None,
+        queues: Sequence[tuple[StoredQueue, Definition | None]],
+        records: Iterable[tuple[RecordHeader, Mapping[int, Progress]]],
+        last_queue: int,
+        queued_s: Callable[[float], float] = float,
     ) -> None:
-        """Load the stored state. Sequences that no record holds count as dropped.
+        """Load the stored state. Notifications that no record holds count as dropped.
 
         Parameters
         ----------
-        receivers : sequence of StoredReceiver
-        records : iterable of RecordHeader
-            Numbers ascending.
-        last_receiver : int
-            The largest number that a receiver has ever had.
-        forgotten_dropped : mapping of str to int, optional
-            By tenant, the dropped notifications of forgotten receivers.
+        queues : sequence of (StoredQueue, Definition or None)
+        records : iterable of (RecordHeader, mapping of int to Progress)
+            Numbers ascending; the progress is by queue number.
+        last_queue : int
+            The largest number that a queue has ever had.
+        queued_s : callable
+            Converts `RecordHeader.stored_at` to the monotonic clock.
         """
-        self.dropped.update(forgotten_dropped)
-        ends: dict[Receiver, int] = {}
-        for number, owner, name, acked, head, dropped, last in receivers:
-            receiver = Receiver(number, owner, name, acked, head, head - 1, head, dropped, is_open=True)
-            self.receivers.enter(receiver)
-            self.dropped[tenant_of(owner)] += dropped
-            ends[receiver] = last
-        recent: deque[RecordHeader] = deque()
-        recent_count = 0
-        for header in records:
-            record = self._records[header.number] = Record(
-                header.number, header.size_bytes, is_committed=True
-            )
-            self.size_bytes += header.size_bytes
+        for row, definition in queues:
+            queue = Queue(row.number, row.owner, row.name, definition, row.acked, row.head, is_open=True)
+            self.queues.enter(queue)
+            self._count_dropped(queue, row.dropped)
+        self._moved.clear()
+        known: OrderedDict[tuple[str, str, int | None], set[tuple[int, int]]] = OrderedDict()
+        known_count = 0
+        for header, progress in records:
+            record = self._new_record(header, queued_s(header.stored_at))
             for share in header.shares:
-                self._take_over(record, share)
-            recent.append(header)
-            recent_count += sum(len(share.event_idxs) for share in header.shares)
-            while recent_count > KNOWN_EVENTS_MAX:
-                recent_count -= sum(len(share.event_idxs) for share in recent.popleft().shares)
-            self._next_record = header.number + 1
-            if not record.open_count:
-                self._finish(record)
-        for header in recent:
-            known = self._known.setdefault((header.publisher, header.batch_id, header.fingerprint), {})
-            for share in header.shares:
-                known.setdefault(share.receiver, set()).update(share.event_idxs)
-        self._next_receiver = last_receiver + 1
-        for receiver, last in ends.items():
-            self._fill_gap(receiver, last)
-            self._keep_within_bounds(receiver)
+                self._take_over(record, share, progress.get(share.queue))
+            record.is_committed = True
+            self._thin(record)
+            key = header.publisher, header.batch_id, header.fingerprint
+            known_count -= len(shares := known.setdefault(key, set()))
+            shares.update((share.queue, share.digest) for share in header.shares)
+            known_count += len(shares)
+            while known_count > KNOWN_SHARES_MAX:
+                known_count -= len(known.popitem(last=False)[1])
+        self._known, self._next_queue = known, last_queue + 1
+        for row, _ in queues:
+            self._count_missing(self.queues[row.number], row)
         self._keep_all_within_bounds()
 
-    def _fill_gap(self, receiver: Receiver, last: int) -> None:
-        """Extend a queue to `last` with a lost record, so that it stays contiguous."""
-        if last >= receiver.next:
-            share = Share(Record(0, 0, is_committed=True, is_lost=True), receiver, receiver.next, last, 0)
-            self._add(share)
-            receiver.kept = last
-            self._count_unreadable(share)
-
-    def _take_over(self, record: Record, stored: StoredShare) -> None:
-        receiver = self.receivers.get(stored.receiver)
-        last = stored.first + len(stored.event_idxs) - 1
-        if receiver is None or last < receiver.head:
+    def _take_over(self, record: Record, stored: StoredShare, progress: Progress | None) -> None:
+        queue = self.queues.get(stored.queue)
+        if queue is None:
             return
-        while receiver.queue and receiver.queue[-1].last >= stored.first:
+        for refused in list(queue.shares.since(stored.first)):
             # A write reported as failed reached the disk, and its sequences were reused.
-            refused = receiver.queue.pop()
-            receiver.size_bytes -= refused.size_bytes
-            self._close(refused)
-        self._fill_gap(receiver, stored.first - 1)
-        self._add(Share(record, receiver, stored.first, last, stored.size_bytes))
-        receiver.kept = last
-        receiver.size_bytes += stored.size_bytes
+            self._close(queue, refused)
+        queue.kept = last = stored.first + stored.count - 1
+        start = max(0, queue.head - stored.first)
+        share = Share(record, stored.first, last, stored.size_bytes, stored.places, stored.count - start)
+        if progress is not None and progress.states is None:
+            return
+        if progress is not None and progress.states is not None:
+            share.states, share.errors = array("H", progress.states), progress.errors
+            share.open_count -= share.states[start:].count(SETTLED)
+            share.dead_count = len(share.dead(queue.head))
+        if share.open_count > 0:
+            self._add(queue, share)
+            self._count_committed(queue, share)
 
-    # ---- receivers -----------------------------------------------------------------------------
+    def _count_missing(self, queue: Queue, row: StoredQueue) -> None:
+        last = max(row.last, row.head - 1)
+        queue.kept = max(queue.kept, last)
+        queue.next = queue.kept + 1
+        expected = (last - row.head + 1 if row.waiting is None else row.waiting) + queue.kept - last
+        self._count_dropped(queue, max(0, expected - queue.waiting_count))
+        self._advance(queue, queue.head)
+        self._keep_within_bounds(queue)
 
-    def make(self, owner: str, name: str) -> Receiver:
-        """Create a receiver. It gets no notifications until it is stored and `is_open`.
+    # ---- queues --------------------------------------------------------------------------------
 
-        Raises
-        ------
-        LimitError
-            The receiver limit is reached.
+    def make(self, owner: str, name: str, define: Callable[[int], Definition] | None = None) -> Queue:
+        """Create a receiver, or a named queue with the definition for its number; raises `LimitError`.
+
+        It gets no notifications until it is stored and `is_open`.
         """
-        if len(self.receivers) >= self._bounds.receivers_max:
-            raise LimitError(
-                "too many durable receivers",
-                seen=len(self.receivers),
-                limit=self._bounds.receivers_max,
-                remedy="Remove unused receivers with `pubsub-cluster forget`.",
-                limit_name="durable_receivers_max",
-            )
-        tenant, free = tenant_of(owner), self._bounds.receivers_max - len(self.receivers)
-        remedy = "Remove unused receivers with `pubsub-cluster forget`, or raise durable_receivers_max."
-        held = len(self.receivers.of_tenant(tenant))
-        check_share(tenant, held, free, "durable receivers", remedy, "durable_receivers_max")
-        receiver = Receiver(self._next_receiver, owner, name)
-        self._next_receiver += 1
-        self.receivers.enter(receiver)
-        return receiver
+        queue = Queue(self._next_queue, owner, name, None if define is None else define(self._next_queue))
+        self.bounds.check_new(self.queues, queue)
+        self._next_queue += 1
+        self.queues.enter(queue)
+        return queue
 
-    def forget(self, receiver: Receiver) -> bytes | None:
-        """Remove a receiver and its notifications; return its connection."""
-        identity = receiver.identity
-        self.receivers.remove(receiver)
-        self._moved.discard(receiver)
-        while receiver.queue:
-            self._close(receiver.queue.popleft())
+    def redefine(self, queue: Queue, definition: Definition) -> None:
+        """Replace a named queue's definition, and apply its limit."""
+        size_bytes, shares = queue.size_bytes, len(queue.shares)
+        self.usage.add(queue, -size_bytes, -shares)
+        self.queues.redefine(queue, definition)
+        self.usage.add(queue, size_bytes, shares)
+        self._keep_within_bounds(queue)
+
+    def forget(self, queue: Queue) -> bytes | None:
+        """Remove a queue and its notifications; return its connection."""
+        identity = queue.identity
+        for share in list(queue.shares):
+            self._close(queue, share)
+        self.queues.remove(queue)
         return identity
 
     # ---- publications --------------------------------------------------------------------------
 
-    def stage(
-        self,
-        publisher: str,
-        batch_id: str,
-        fingerprint: int,
-        events_by_owner: Mapping[str, Sequence[tuple[int, int]]],
-        size_bytes: int,
-    ) -> Staged | None:
-        """Queue the notifications of a publication, pending commit.
+    def without_known(self, header: RecordHeader) -> RecordHeader:
+        """Remove the shares that were stored before a restart, if this is a retried publication."""
+        known = self._known.get((header.publisher, header.batch_id, header.fingerprint))
+        if not known:
+            return header
+        return header._replace(shares=[one for one in header.shares if (one.queue, one.digest) not in known])
 
-        Parameters
-        ----------
-        publisher, batch_id : str
-        fingerprint : int
-            Of the batch's content. Other content under a used batch id is a new publication.
-        events_by_owner : mapping of str to sequence of (int, int)
-            By owner: index of each event, ascending, and about how many bytes it takes.
-        size_bytes : int
-            Of the record's body.
+    def stage(self, header: RecordHeader, now_s: float = 0.0) -> RecordHeader:
+        """Queue a publication's shares, pending commit; return the header with its numbers filled in."""
+        header = header._replace(number=self._next_record)
+        record = self._new_record(header, now_s)
+        for one in header.shares:
+            queue = self.queues[one.queue]
+            one.first, queue.next = queue.next, queue.next + one.count
+            self._add(queue, Share(record, one.first, queue.next - 1, one.size_bytes, one.places, one.count))
+        return header
 
-        Returns
-        -------
-        Staged or None
-            None if there is nothing new, as when a publication is retried after a restart.
-        """
-        known = self._known.get((publisher, batch_id, fingerprint), {})
-        record = Record(self._next_record, size_bytes)
-        stored: list[StoredShare] = []
-        for owner, events in events_by_owner.items():
-            for receiver in self.receivers.of(owner):
-                if not receiver.is_open:
-                    continue
-                before = known.get(receiver.number, ())
-                new = [event for event in events if event[0] not in before]
-                if not new:
-                    continue
-                first = receiver.next
-                share_bytes = sum(size for _, size in new)
-                self._add(Share(record, receiver, first, first + len(new) - 1, share_bytes))
-                stored.append(StoredShare(receiver.number, first, [idx for idx, _ in new], share_bytes))
-        if not stored:
-            return None
-        self._next_record += 1
-        self._records[record.number] = record
-        self.size_bytes += size_bytes
-        return Staged(record.number, stored)
-
-    def committed(self, number: int) -> list[Receiver]:
-        """Mark a record durable; return the receivers that now have something to send."""
+    def committed(self, number: int) -> list[tuple[Queue, int]]:
+        """Mark a record durable; return its queues, each with the notifications it got."""
         record = self._records[number]
         record.is_committed = True
-        found: list[Receiver] = []
-        for share in record.shares:
-            receiver = share.receiver
-            if receiver in self.receivers:
-                receiver.kept = share.last
-                receiver.size_bytes += share.size_bytes
-                self._keep_within_bounds(receiver)
-                found.append(receiver)
-        if not record.open_count:
-            self._finish(record)
+        if not record.shares:
+            self._thin(record)
+        found = []
+        for queue_number, share in list(record.shares.items()):
+            queue = self.queues[queue_number]
+            queue.kept = share.last
+            found.append((queue, share.open_count))
+            self._count_committed(queue, share)
+            self._keep_within_bounds(queue)
         self._keep_all_within_bounds()
         return found
 
     def failed(self, number: int) -> None:
         """Roll back a record whose write failed, and all later ones."""
-        for record in list(reversed(self._records.values())):
-            if record.number < number:
-                return
-            for share in record.shares:
-                receiver = share.receiver
-                if receiver in self.receivers:
-                    assert receiver.queue[-1] is share, "failed records must be the newest ones"
-                    receiver.queue.pop()
-                    receiver.next = share.first
-                    self.share_count -= 1
-            del self._records[record.number]
-            self.size_bytes -= record.size_bytes
+        while self._records and next(reversed(self._records)) >= number:
+            _, record = self._records.popitem()
+            self.usage.size_bytes -= sum(record.chunk_sizes)
+            for queue_number, share in list(record.shares.items()):
+                queue = self.queues[queue_number]
+                queue.next = share.first
+                self._close(queue, share)
 
-    def _add(self, share: Share) -> None:
-        share.record.shares.append(share)
-        share.record.open_count += 1
-        share.receiver.queue.append(share)
-        share.receiver.next = share.last + 1
-        self.share_count += 1
+    def _new_record(self, header: RecordHeader, queued_s: float) -> Record:
+        record = Record(header.number, header.chunk_ends, list(header.chunk_sizes), queued_s)
+        self._records[record.number] = record
+        self._next_record = record.number + 1
+        self.usage.size_bytes += sum(header.chunk_sizes)
+        return record
 
-    # ---- sending -------------------------------------------------------------------------------
+    def _add(self, queue: Queue, share: Share) -> None:
+        share.record.shares[queue.number] = share
+        queue.shares.append(share)
+        self.usage.add(queue, 0, 1)
 
-    def next_push(self, receiver: Receiver) -> Push | None:
+    def _count_committed(self, queue: Queue, share: Share) -> None:
+        queue.waiting_count += share.open_count
+        queue.dead_count += share.dead_count
+        self.usage.add(queue, share.size_bytes, 0)
+
+    # ---- receivers -----------------------------------------------------------------------------
+
+    def next_push(self, receiver: Queue) -> Push | None:
         """Return what a receiver is to be sent now, if anything."""
+        if receiver.identity is None or receiver.is_blocked or receiver.pushed > receiver.kept:
+            return None
         credit = receiver.window - (receiver.pushed - receiver.head)
-        if receiver.identity is None or receiver.is_blocked or credit <= 0:
+        share = next(receiver.shares.since(receiver.pushed), None) if credit > 0 else None
+        if share is None or not share.record.is_committed:
             return None
-        queue = receiver.queue
-        while receiver.cursor < len(queue):
-            share = queue[receiver.cursor]
-            if share.record.is_lost:
-                receiver.pushed = max(receiver.pushed, share.last + 1)
-            elif share.last >= receiver.pushed:
-                break
-            receiver.cursor += 1
-        if receiver.cursor == len(queue) or not queue[receiver.cursor].record.is_committed:
-            return None
-        share = queue[receiver.cursor]
-        count = min(credit, share.last - receiver.pushed + 1)
-        return Push(receiver, share.record.number, receiver.pushed, count)
-
-    def upcoming(self, receiver: Receiver, count: int, size_bytes: int) -> list[int]:
-        """Return the records that a receiver is sent next, at least one and within `size_bytes`."""
-        found: list[int] = []
-        for place in range(receiver.cursor, min(receiver.cursor + count, len(receiver.queue))):
-            record = receiver.queue[place].record
-            size_bytes -= record.size_bytes
-            if not record.is_committed or (found and size_bytes < 0):
-                break
-            if not record.is_lost:
-                found.append(record.number)
-        return found
+        receiver.pushed = max(receiver.pushed, share.first)
+        return Push(receiver, share, receiver.pushed, min(credit, share.last - receiver.pushed + 1))
 
     def pushed(self, push: Push, count: int) -> None:
         """Mark `count` notifications as in flight."""
         push.receiver.pushed += count
-        self._moved.add(push.receiver)  # for `StoredReceiver.last`
+        self._moved.add(push.receiver)  # for `StoredQueue.last`
 
-    def acknowledge(self, number: int, sequence: int) -> Receiver | None:
-        """Acknowledge up to `sequence`; return the receiver, or None if it was removed.
+    def acknowledge(self, number: int, sequence: int) -> Queue | None:
+        """Acknowledge up to `sequence`; return the receiver, or None if there is none of this number.
 
         Raises
         ------
         ProtocolError
             There is no such notification yet.
         """
-        receiver = self.receivers.get(number)
-        if receiver is None:
+        receiver = self.queues.get(number)
+        if receiver is None or receiver.definition is not None:
             return None
         if sequence > receiver.kept:
             raise ProtocolError(
@@ -397,31 +275,127 @@ class Outbox:
         receiver.is_blocked = False
         return receiver
 
-    # ---- bounds, and what is over --------------------------------------------------------------
+    # ---- named queues --------------------------------------------------------------------------
 
-    def lost(self, number: int) -> int:
-        """Mark a record unreadable; return the number of receivers that will see a gap."""
+    def changed(self, queue: Queue, share: Share) -> None:
+        """Have the next checkpoint store a share's `states`."""
+        self._changed[share] = queue
+
+    def settle(self, queue: Queue, share: Share, sequence: int) -> bool:
+        """Settle one notification; return False if it was settled already."""
+        states, offset = share.own_states(), sequence - share.first
+        if not share.open_count or sequence < queue.head or states[offset] == SETTLED:
+            return False
+        if states[offset] >= DEAD:
+            self.count_dead(queue, share, -1)
+            if share.errors:
+                share.errors.pop(sequence, None)
+        states[offset] = SETTLED
+        self._changed[share] = queue
+        if share.open_count == 1:
+            self._close(queue, share)
+            self._advance(queue, queue.head)
+        else:
+            share.open_count -= 1
+            queue.waiting_count -= 1
+        return True
+
+    def count_dead(self, queue: Queue, share: Share, count: int) -> None:
+        """Count a change in the number of a share's dead letters."""
+        share.dead_count += count
+        queue.dead_count += count
+
+    # ---- losses --------------------------------------------------------------------------------
+
+    def lost(self, number: int, chunk: int = 0) -> int:
+        """Drop a record of which a chunk cannot be read; return the number of queues that lose by it."""
         record = self._records.get(number)
-        if record is None or record.is_lost:
+        if record is None or not (record.is_committed and record.chunk_sizes[chunk]):
             return 0
-        record.is_lost = True
-        for share in list(record.shares):
-            receiver = share.receiver
-            if receiver in self.receivers and receiver.head <= share.last:
-                self._count_unreadable(share)
-        return len(record.shares)
+        shares = list(record.shares.items())
+        for queue_number, share in shares:
+            queue = self.queues[queue_number]
+            self._count_dropped(queue, share.open_count)
+            self._close(queue, share)
+            self._advance(queue, queue.head)
+        return len(shares)
 
-    def _count_unreadable(self, share: Share) -> None:
-        receiver = share.receiver
-        count = share.last - max(share.first, receiver.head) + 1
-        receiver.unreadable_count += count
-        self._count_dropped(receiver, count)
-        self._advance(receiver, receiver.head)
+    def _count_dropped(self, queue: Queue, count: int) -> None:
+        if count:
+            queue.dropped += count
+            self.dropped[queue.tenant] += count
+            self._moved.add(queue)
 
-    def _count_dropped(self, receiver: Receiver, count: int) -> None:
-        receiver.dropped += count
-        self.dropped[tenant_of(receiver.owner)] += count
-        self._moved.add(receiver)
+    def _give_up(self, queue: Queue, head: int) -> None:
+        before = queue.waiting_count
+        self._advance(queue, head)
+        self._count_dropped(queue, before - queue.waiting_count)
+
+    def _keep_within_bounds(self, queue: Queue) -> None:
+        if queue.definition is None:
+            most = self.bounds.notifications_max
+            while queue.size_bytes > self.bounds.size_bytes_max and queue.shares.oldest.last < queue.kept:
+                self._give_up(queue, queue.shares.oldest.last + 1)
+        elif queue.refuses:
+            return
+        else:
+            most = queue.definition.settings.backlog_max
+        while queue.waiting_count > most:
+            self._give_up(queue, queue.head + queue.waiting_count - most)
+
+    def _keep_all_within_bounds(self) -> None:
+        while (record := self.usage.record_to_drop(self.bounds, self.queues)) is not None:
+            second = next(islice(self._records.values(), 1, None), None)
+            if second is None or not (second.is_committed and record.is_committed):
+                return
+            for queue_number, share in list(record.shares.items()):
+                if not (queue := self.queues[queue_number]).refuses:
+                    self._give_up(queue, share.last + 1)
+
+    def _advance(self, queue: Queue, head: int) -> None:
+        """Settle all notifications below `head`, and move the queue's head to its oldest open share."""
+        shares = queue.shares
+        while shares and (share := shares.oldest).first < head:
+            if share.last >= head:
+                self._settle_front(queue, share, head)
+                if share.open_count:
+                    break
+            self._close(queue, share)
+        queue.head = max(queue.head, head, shares.oldest.first if shares else queue.kept + 1)
+        queue.pushed = max(queue.pushed, queue.head)
+
+    def _settle_front(self, queue: Queue, share: Share, head: int) -> None:
+        start = max(share.first, queue.head)
+        count = max(0, head - start)
+        if share.states is not None and count:
+            count -= share.states[start - share.first : head - share.first].count(SETTLED)
+            if share.dead_count:
+                self.count_dead(queue, share, len(share.dead(head)) - share.dead_count)
+        share.open_count -= count
+        queue.waiting_count -= count
+
+    def _close(self, queue: Queue, share: Share) -> None:
+        record = share.record
+        if record.is_committed:
+            queue.waiting_count -= share.open_count
+            queue.dead_count -= share.dead_count
+        self.usage.add(queue, -share.size_bytes if record.is_committed else 0, -1)
+        share.open_count = share.dead_count = 0
+        queue.shares.one_closed()
+        del record.shares[queue.number]
+        if record.is_committed and len(record.shares) <= TRIMMED_SHARES_MAX:
+            self._thin(record)
+
+    def _thin(self, record: Record) -> None:
+        """Finish a record without open shares, or have the next checkpoint look for its unneeded chunks."""
+        if not record.shares:
+            del self._records[record.number]
+            self._finished.append(record.number)
+            self.usage.size_bytes -= sum(record.chunk_sizes)
+        elif record.trim_at:
+            self._thinned.add(record)
+
+    # ---- checkpoints ---------------------------------------------------------------------------
 
     def settled(self, is_final: bool = False) -> Settled | None:
         """Return a checkpoint of the progress since the last call, or None.
@@ -429,84 +403,47 @@ class Outbox:
         A final one also has the end of every queue.
         """
         if is_final:
-            self._moved.update(receiver for receiver in self.receivers if receiver.queue)
-        if not self._moved and not self._finished:
-            return None
-        moved, self._moved = self._moved, set()
-        finished, self._finished = self._finished, []
-        rows = [
-            StoredReceiver(r.number, r.owner, r.name, r.acked, r.head, r.dropped - r.unreadable_count, r.kept)
-            for r in moved
-        ]
-        return Settled(rows, finished)
+            self._moved.update(queue for queue in self.queues if queue.shares)
+        before, self._failed = self._failed or Settled([], [], [], []), None
+        progress = {(one.record, one.queue): one for one in before.progress}
+        for share, queue in self._changed.items():
+            self._moved.add(queue)
+            if share.record.shares and share.last >= queue.head:
+                states = share.own_states().tobytes() if share.open_count else None
+                key = share.record.number, queue.number
+                progress[key] = Progress(*key, states, dict(share.errors) if share.errors else None)
+                self._thinned.add(share.record)
+        self._moved.update(filter(None, [self.queues.get(row.number) for row in before.queues]))
+        settled = Settled(
+            [
+                StoredQueue(q.number, q.owner, q.name, q.acked, q.head, q.dropped, q.kept, q.waiting_count)
+                for q in self._moved
+                if q in self.queues
+            ],
+            before.finished + self._finished,
+            [one for one in progress.values() if one.record in self._records],
+            before.chunks + [chunk for record in self._thinned for chunk in self._trim(record)],
+        )
+        self._moved, self._changed, self._thinned, self._finished = set(), {}, set(), []
+        return settled if any(settled) else None
 
     def settle_again(self, settled: Settled) -> None:
-        """Requeue a checkpoint whose write failed."""
-        found = [self.receivers.get(row.number) for row in settled.receivers]
-        self._moved.update(receiver for receiver in found if receiver is not None)
-        self._finished += settled.finished
+        """Have the next checkpoint cover one whose write failed."""
+        self._failed = settled
 
-    def _drop(self, record: Record) -> None:
-        for share in list(record.shares):
-            receiver = share.receiver
-            if receiver in self.receivers and receiver.head <= share.last:
-                self._give_up(receiver, share.last + 1)
-
-    def _keep_within_bounds(self, receiver: Receiver) -> None:
-        excess = receiver.waiting_count - self._bounds.notifications_max
-        if excess > 0:
-            self._give_up(receiver, receiver.head + excess)
-        while receiver.size_bytes > self._bounds.size_bytes_max and receiver.queue[0].last < receiver.kept:
-            self._give_up(receiver, receiver.queue[0].last + 1)
-
-    def _keep_all_within_bounds(self) -> None:
-        while self.size_bytes > self._bounds.all_size_bytes_max or self.share_count > self._bounds.shares_max:
-            oldest, *others = [record for record, _ in zip(self._records.values(), range(2), strict=False)]
-            if not others or not others[0].is_committed:
-                return
-            record = self._oldest_of_largest_backlog() or oldest
-            if not record.is_committed:
-                return
-            self._drop(record)
-
-    def _oldest_of_largest_backlog(self) -> Record | None:
-        tenants = self.receivers.by_tenant()
-        if len(tenants) < 2:
-            return None
-        if self.share_count > self._bounds.shares_max:
-            largest = max(tenants, key=lambda own: sum(len(one.queue) for one in own))
-        else:
-            largest = max(tenants, key=lambda own: sum(one.size_bytes for one in own))
-        firsts = (one.queue[0].record for one in largest if one.queue)
-        return min(firsts, key=lambda record: record.number, default=None)
-
-    def _give_up(self, receiver: Receiver, head: int) -> None:
-        before = receiver.head + receiver.unreadable_count
-        self._advance(receiver, head)
-        # Unreadable notifications are counted already.
-        self._count_dropped(receiver, receiver.head + receiver.unreadable_count - before)
-
-    def _advance(self, receiver: Receiver, head: int) -> None:
-        before, receiver.head = receiver.head, max(receiver.head, head)
-        queue = receiver.queue
-        while queue and (queue[0].last < receiver.head or queue[0].record.is_lost):
-            share = queue.popleft()
-            if share.record.is_lost:
-                receiver.unreadable_count -= share.last - max(share.first, before) + 1
-            receiver.head = max(receiver.head, share.last + 1)
-            receiver.cursor = max(0, receiver.cursor - 1)
-            receiver.size_bytes -= share.size_bytes
-            self._close(share)
-        receiver.pushed = max(receiver.pushed, receiver.head)
-
-    def _close(self, share: Share) -> None:
-        record = share.record
-        record.open_count -= 1
-        self.share_count -= 1
-        if not record.open_count and record.is_committed:
-            self._finish(record)
-
-    def _finish(self, record: Record) -> None:
-        if self._records.pop(record.number, None) is not None:
-            self._finished.append(record.number)
-            self.size_bytes -= record.size_bytes
+    def _trim(self, record: Record) -> list[tuple[int, int]]:
+        """Give up the chunks that hold only settled notifications, so that a dead letter pins little."""
+        if not 0 < len(record.shares) <= TRIMMED_SHARES_MAX:
+            return []
+        open_count = sum(share.open_count for share in record.shares.values())
+        if open_count > record.trim_at:
+            return []
+        record.trim_at = open_count // 2
+        needed = {0}  # it is stored with the header
+        for number, share in record.shares.items():
+            needed |= share.needed_chunks(self.queues[number].head)
+        unneeded = [at for at, size in enumerate(record.chunk_sizes) if size and at not in needed]
+        for at in unneeded:
+            self.usage.size_bytes -= record.chunk_sizes[at]
+            record.chunk_sizes[at] = 0
+        return [(record.number, at) for at in unneeded]

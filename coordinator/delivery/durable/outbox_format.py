@@ -1,8 +1,8 @@
-"""The outbox's tables, the checks of its rows, and its migration.
+"""The outbox's tables and the checks of its rows.
 
-A receiver, and the header of a record, is one MessagePack value with a checksum; the header has the checksum
-of the body. The state row counts both kinds of rows, so a missing one is noticed. New fields go at the end of
-a value, with a default, and new kinds of rows into a table with its own count: neither rewrites a stored row.
+Each row has a MessagePack value (`stored`) with a checksum. A record's row also has its first chunk, so that
+a small publication takes one row. The state row has counts, so that a missing row is noticed. Progress rows
+are not counted: without one, notifications are only delivered again.
 """
 
 from __future__ import annotations
@@ -14,43 +14,30 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import RecordHeader, StoredShare
-from pubsub_cluster.coordinator.delivery.durable.receivers import StoredReceiver
-from pubsub_cluster.coordinator.storage.sqlite_checks import (
-    META_TABLE,
-    DamagedError,
-    check_structure,
-    check_tables,
-    create_tables,
-    is_damage,
-    read_meta,
-    read_number,
-    read_state,
-    table_definitions,
-    transaction,
-)
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, StoredQueue
+from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
+from pubsub_cluster.protocol.blocks import Block
 
-OUTBOX_FORMAT = "2"
-READABLE_FORMATS = ("1", OUTBOX_FORMAT)
-# The header precedes the body so that a start does not read bodies.
+OUTBOX_FORMAT = "3"
+_ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
 TABLES = {
     "meta": META_TABLE,
-    "receivers": "CREATE TABLE receivers (number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, "
-    "value BLOB NOT NULL)",
-    "records": "CREATE TABLE records (number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, "
-    "value BLOB NOT NULL, body BLOB NOT NULL)",
+    "receivers": f"CREATE TABLE receivers ({_ROW})",  # every queue's `StoredQueue`
+    "definitions": f"CREATE TABLE definitions ({_ROW})",
+    # The header precedes the body so that a start does not read bodies.
+    "records": f"CREATE TABLE records ({_ROW}, body BLOB NOT NULL)",
+    "chunks": f"CREATE TABLE chunks ({_ROW})",
+    "progress": "CREATE TABLE progress (record INTEGER NOT NULL, queue INTEGER NOT NULL, "
+    "checksum INTEGER NOT NULL, value BLOB NOT NULL, PRIMARY KEY (record, queue))",
 }
-MIGRATION_STEP_SIZE_BYTES = 4 << 20
+CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged value reach the checksum
-_READ = f"SELECT {_COLUMNS}, CAST(body AS BLOB) FROM records WHERE number = ?"
-_INSERT_RECORD = "INSERT INTO records VALUES (?, ?, ?, ?)"
-_OLDEST = """
-SELECT record, publisher, batch_id, crc, CAST(shares AS BLOB), CAST(body AS BLOB) FROM old_records
-ORDER BY record LIMIT 1
-"""
-_encode = msgspec.msgpack.Encoder().encode
-_RECEIVERS, _HEADERS = msgspec.msgpack.Decoder(StoredReceiver), msgspec.msgpack.Decoder(RecordHeader)
-Value = TypeVar("Value", StoredReceiver, RecordHeader)
+encode = msgspec.msgpack.Encoder().encode
+decode_chunk = msgspec.msgpack.Decoder(Block).decode
+_QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
+_DEFINITIONS, _PROGRESS = msgspec.msgpack.Decoder(Definition), msgspec.msgpack.Decoder(Progress)
+Value = TypeVar("Value", StoredQueue, Definition, RecordHeader)
 
 
 class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
@@ -61,11 +48,11 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
     commit : int
         Counts commits; compared with its watermark.
     last_receiver : int
-        The largest number that a receiver has ever had.
-    receiver_count, record_count : int
+        The largest number that a queue has ever had.
+    receiver_count, record_count, chunk_count : int
         Rows in each table.
     forgotten_dropped : dict of str to int
-        By tenant, the dropped notifications of receivers that no longer exist.
+        By tenant, the dropped notifications of queues that no longer exist.
     """
 
     commit: int = 1
@@ -73,45 +60,91 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
     receiver_count: int = 0
     record_count: int = 0
     forgotten_dropped: dict[str, int] = {}
+    chunk_count: int = 0
 
 
 class StoredRecord(NamedTuple):
-    """A record as it is stored."""
+    """A record as it is stored: its header, and an encoded `Block` for each chunk."""
 
     header: RecordHeader
-    body: bytes
+    chunks: list[bytes]
 
 
-def insert_receiver(connection: sqlite3.Connection, receiver: StoredReceiver) -> None:
-    """Store a new receiver."""
-    connection.execute("INSERT INTO receivers VALUES (?, ?, ?)", _columns(receiver))
+def insert_queue(connection: sqlite3.Connection, queue: StoredQueue) -> None:
+    """Store a new queue."""
+    connection.execute("INSERT INTO receivers VALUES (?, ?, ?)", _columns(queue))
 
 
-def update_receivers(connection: sqlite3.Connection, receivers: Iterable[StoredReceiver]) -> None:
-    """Replace those of the receivers that are still stored."""
-    rows = [(checksum, value, number) for number, checksum, value in map(_columns, receivers)]
+def put_definition(connection: sqlite3.Connection, definition: Definition) -> None:
+    """Store or replace a named queue's definition."""
+    connection.execute("INSERT OR REPLACE INTO definitions VALUES (?, ?, ?)", _columns(definition))
+
+
+def update_queues(connection: sqlite3.Connection, queues: Iterable[StoredQueue]) -> None:
+    """Replace those of the queues that are still stored."""
+    rows = [(checksum, value, number) for number, checksum, value in map(_columns, queues)]
     connection.executemany("UPDATE receivers SET checksum = ?, value = ? WHERE number = ?", rows)
 
 
-def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> None:
-    """Store new records."""
-    connection.executemany(_INSERT_RECORD, [(*_columns(header), body) for header, body in records])
+def put_progress(connection: sqlite3.Connection, progress: Iterable[Progress]) -> None:
+    """Store or replace the progress of shares."""
+    values = [(one.record, one.queue, zlib.compress(encode(one), 1)) for one in progress]
+    rows = [(record, queue, zlib.crc32(value), value) for record, queue, value in values]
+    connection.executemany("INSERT OR REPLACE INTO progress VALUES (?, ?, ?, ?)", rows)
+
+
+def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> int:
+    """Store new records; return the rows added to ``chunks``."""
+    rows, others = [], []
+    for header, (first, *rest) in records:
+        rows.append((*_columns(header._replace(body_crc=zlib.crc32(first))), first))
+        for number, chunk in enumerate(rest, (header.number << CHUNK_BITS) + 1):
+            others.append((number, _chunk_crc(number, chunk), chunk))
+    connection.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)
+    connection.executemany("INSERT INTO chunks VALUES (?, ?, ?)", others)
+    return len(others)
 
 
 def delete_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int]) -> int:
-    """Delete receivers or records; return how many existed."""
+    """Delete rows by number; return how many existed."""
     rows = [(number,) for number in numbers]
-    return connection.executemany(f"DELETE FROM {table} WHERE number = ?", rows).rowcount
+    return connection.executemany(f"DELETE FROM {table} WHERE number = ?", rows).rowcount if rows else 0
 
 
-def read_receivers(connection: sqlite3.Connection, state: OutboxState) -> list[StoredReceiver]:
-    """Return all receivers; raise `DamagedError` if any is damaged or missing."""
-    found = [receiver for _, receiver in _scan(connection, "receivers", _RECEIVERS)]
-    receivers = [receiver for receiver in found if receiver is not None]
-    if not len(found) == len(receivers) == state.receiver_count:
+def delete_records(connection: sqlite3.Connection, numbers: list[int], state: OutboxState) -> None:
+    """Delete records with their chunks and progress, and count that in `state`."""
+    if not numbers:
+        return
+    state.record_count -= delete_rows(connection, "records", numbers)
+    # One statement each, because every statement costs a wait for the GIL.
+    listed = (msgspec.json.encode(numbers).decode(),)
+    connection.execute("DELETE FROM progress WHERE record IN (SELECT value FROM json_each(?))", listed)
+    state.chunk_count -= connection.execute(
+        "DELETE FROM chunks WHERE number IN (SELECT number FROM json_each(?) AS gone CROSS JOIN chunks "
+        f"WHERE number > gone.value << {CHUNK_BITS} AND number < (gone.value + 1) << {CHUNK_BITS})",
+        listed,
+    ).rowcount
+
+
+def delete_orphans(connection: sqlite3.Connection, state: OutboxState) -> None:
+    """Delete the chunks and progress of missing records, whose numbers may be used again."""
+    connection.execute("DELETE FROM progress WHERE record NOT IN (SELECT number FROM records)")
+    connection.execute(f"DELETE FROM chunks WHERE number >> {CHUNK_BITS} NOT IN (SELECT number FROM records)")
+    (state.chunk_count,) = connection.execute("SELECT count(*) FROM chunks").fetchone()
+
+
+def read_queues(
+    connection: sqlite3.Connection, state: OutboxState
+) -> list[tuple[StoredQueue, Definition | None]]:
+    """Return all queues; raise `DamagedError` if any is damaged or missing."""
+    definitions = dict(_scan(connection, "definitions", _DEFINITIONS))
+    found = [queue for _, queue in _scan(connection, "receivers", _QUEUES)]
+    pairs = [(queue, definitions.get(queue.number)) for queue in found if queue is not None]
+    intact = [(queue, definition) for queue, definition in pairs if bool(queue.owner) == (definition is None)]
+    if not len(found) == len(intact) == state.receiver_count:
         count = max(len(found), state.receiver_count)
-        raise DamagedError(f"{count - len(receivers) or 'some'} of {count} receivers are damaged or missing")
-    return receivers
+        raise DamagedError(f"{count - len(intact) or 'some'} of {count} queues are damaged or missing")
+    return intact
 
 
 def scan_headers(connection: sqlite3.Connection) -> Iterator[tuple[int, RecordHeader | None]]:
@@ -119,22 +152,46 @@ def scan_headers(connection: sqlite3.Connection) -> Iterator[tuple[int, RecordHe
     return _scan(connection, "records", _HEADERS)
 
 
-def read_record(connection: sqlite3.Connection, number: int) -> StoredRecord | None:
-    """Return a record; None if it is damaged or missing."""
+def scan_progress(connection: sqlite3.Connection) -> Iterator[Progress | None]:
+    """Yield the progress rows; None for a damaged one."""
+    for record, queue, checksum, value in connection.execute(
+        "SELECT record, queue, checksum, CAST(value AS BLOB) FROM progress"
+    ):
+        found = _PROGRESS.decode(zlib.decompress(value)) if value and zlib.crc32(value) == checksum else None
+        yield found if found is not None and found[:2] == (record, queue) else None
+
+
+def scan_chunks(connection: sqlite3.Connection) -> Iterator[tuple[int, bool]]:
+    """Yield the record of each row in ``chunks``, and whether the row is intact."""
+    for number, checksum, value in connection.execute(f"SELECT {_COLUMNS} FROM chunks"):
+        yield number >> CHUNK_BITS, _chunk_crc(number, value or b"") == checksum
+
+
+def read_chunk(connection: sqlite3.Connection, record: int, chunk: int) -> bytes | None:
+    """Return an encoded chunk; None if it is damaged or missing."""
+    number = (record << CHUNK_BITS) + chunk if chunk else record
+    source = "FROM chunks" if chunk else ", CAST(body AS BLOB) FROM records"
     try:
-        row = connection.execute(_READ, (number,)).fetchone()
+        row = connection.execute(f"SELECT {_COLUMNS} {source} WHERE number = ?", (number,)).fetchone()
     except sqlite3.Error as error:
         if is_damage(error):
             return None
         raise
-    header = None if row is None else _checked(_HEADERS, number, *row[1:3])
-    if header is None or zlib.crc32(row[3] or b"") != header.body_crc:
+    if row is None:
         return None
-    return StoredRecord(header, row[3])
+    body: bytes = row[-1] or b""
+    if chunk:
+        return body if _chunk_crc(number, body) == row[1] else None
+    header = _checked(_HEADERS, number, *row[1:3])
+    return body if header is not None and zlib.crc32(body) == header.body_crc else None
 
 
-def _columns(value: StoredReceiver | RecordHeader) -> tuple[int, int, bytes]:
-    encoded = _encode(value)
+def _chunk_crc(number: int, chunk: bytes) -> int:
+    return zlib.crc32(chunk, zlib.crc32(b"%d" % number))
+
+
+def _columns(value: StoredQueue | Definition | RecordHeader) -> tuple[int, int, bytes]:
+    encoded = encode(value)
     return value.number, zlib.crc32(encoded), encoded
 
 
@@ -158,70 +215,3 @@ def _scan(
         value = _checked(decoder, number, checksum, encoded) if number > reached else None
         reached = reached if value is None else number
         yield number, value
-
-
-def last_commit(connection: sqlite3.Connection) -> int:
-    """Return the number of the last commit, in any of `READABLE_FORMATS`; 0 if there is none."""
-    if not table_definitions(connection):
-        return 0
-    if not _is_current(connection):
-        return read_number(connection, "commit")
-    check_tables(connection, TABLES)
-    return read_state(connection, OutboxState).commit
-
-
-def prepare(connection: sqlite3.Connection) -> None:
-    """Create the tables, or migrate them.
-
-    Records move in small transactions, which need little free space. The next start resumes after a crash.
-    """
-    if not table_definitions(connection):
-        with transaction(connection):
-            create_tables(connection, TABLES, OUTBOX_FORMAT, OutboxState())
-    elif not _is_current(connection):
-        check_structure(connection)  # new checksums must not hide old damage
-        _begin_migration(connection)
-    while "old_records" in table_definitions(connection):
-        _migrate_records(connection)
-
-
-def _is_current(connection: sqlite3.Connection) -> bool:
-    return read_meta(connection, "format") == OUTBOX_FORMAT.encode()
-
-
-def _begin_migration(connection: sqlite3.Connection) -> None:
-    with transaction(connection):
-        try:
-            rows = connection.execute("SELECT * FROM receivers").fetchall()
-            receivers = msgspec.convert(rows, list[StoredReceiver])
-        except msgspec.ValidationError as error:
-            raise DamagedError(f"a receiver is damaged: {error}") from None
-        (last,) = connection.execute("SELECT CAST(max(seq) AS INTEGER) FROM sqlite_sequence").fetchone()
-        (record_count,) = connection.execute("SELECT count(*) FROM records").fetchone()
-        state = OutboxState(read_number(connection, "commit") or 1, last or 0, len(receivers), record_count)
-        connection.execute("DROP TABLE meta")
-        connection.execute("DROP TABLE receivers")
-        connection.execute("ALTER TABLE records RENAME TO old_records")
-        create_tables(connection, TABLES, OUTBOX_FORMAT, state)
-        for receiver in receivers:
-            insert_receiver(connection, receiver)
-
-
-def _migrate_records(connection: sqlite3.Connection) -> None:
-    moved_bytes = 0
-    with transaction(connection):
-        while moved_bytes < MIGRATION_STEP_SIZE_BYTES:
-            row = connection.execute(_OLDEST).fetchone()
-            if row is None:
-                connection.execute("DROP TABLE old_records")
-                return
-            number, publisher, batch_id, crc, shares, body = row
-            connection.execute("DELETE FROM old_records WHERE record = ?", (number,))
-            try:
-                decoded = msgspec.msgpack.decode(shares, type=list[StoredShare])
-                fields = (number, publisher, batch_id, len(body), decoded, None, crc)
-                header = msgspec.convert(fields, RecordHeader)
-            except (TypeError, msgspec.MsgspecError):
-                continue  # the stored count then reports it as missing
-            insert_records(connection, [StoredRecord(header, body)])
-            moved_bytes += len(shares) + len(body)

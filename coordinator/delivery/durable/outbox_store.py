@@ -1,7 +1,7 @@
-"""SQLite storage for durable receivers and their unacknowledged records.
+"""SQLite storage for queues and their unsettled records.
 
-One thread does all I/O, with group commit (`coordinator.storage.commit_thread`). A record and all its shares
-form one row, because every statement costs a wait for the GIL.
+One thread does all I/O, with group commit (`coordinator.storage.commit_thread`). All shares of a record are
+in one row, because every statement costs a wait for the GIL.
 
 After a failed write, later records also fail until `resume`, since their sequence numbers depend on it. Reads
 continue, and the caller retries failed checkpoints (`Settled`). Deletions succeed even on a full disk, where
@@ -23,11 +23,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.coordinator.delivery.durable.outbox import RecordHeader, Settled
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import OpenRecord, decode_body
-from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState, StoredRecord
-from pubsub_cluster.coordinator.delivery.durable.receivers import StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable import outbox_format, outbox_migration
+from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, Settled, StoredQueue
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     SQLITE_ERRORS,
@@ -40,6 +39,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile
 from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.system.fault_points import fault_point
 
 OUTBOX_FILE = "outbox.sqlite"
@@ -49,39 +49,40 @@ URGENT_SHRINKS_MAX = 64  # in a row, before other jobs get their turn
 STEPS_PER_RESERVE = 16  # deleting a record or moving a page writes a few pages, which must fit in the reserve
 DAMAGE_REMEDY = (
     f"The file is damaged. Put back a copy of the data directory, or move {OUTBOX_FILE}* away, which "
-    "discards all durable receivers and their notifications."
+    "discards all queues and durable receivers with their notifications."
 )
 _INCREMENTAL = 2
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class AddReceiver(NamedTuple):
-    """Store a new receiver."""
+class AddQueue(NamedTuple):
+    """Store a new queue."""
 
-    receiver: StoredReceiver
+    queue: StoredQueue
+    definition: Definition | None = None
 
 
-class RemoveReceiver(NamedTuple):
-    """Delete a receiver, and keep the count of its dropped notifications with its tenant."""
+class RemoveQueue(NamedTuple):
+    """Delete a queue, and keep the count of its dropped notifications with its tenant."""
 
-    receiver: int
+    number: int
     tenant: str
     dropped: int
 
 
-class ReadRecords(NamedTuple):
-    """Read records."""
+class ReadChunks(NamedTuple):
+    """Read chunks, each given by its record and its index."""
 
-    numbers: Sequence[int]
+    keys: Sequence[tuple[int, int]]
 
 
 class Shrink(NamedTuple):
     """Return some free pages to the file system."""
 
 
-Addition: TypeAlias = StoredRecord | AddReceiver
-Deletion: TypeAlias = RemoveReceiver | Settled
-Job: TypeAlias = Addition | Deletion | ReadRecords | Shrink
+Addition: TypeAlias = StoredRecord | AddQueue | Definition
+Deletion: TypeAlias = RemoveQueue | Settled
+Job: TypeAlias = Addition | Deletion | ReadChunks | Shrink
 
 
 class JobResult(NamedTuple):
@@ -89,13 +90,13 @@ class JobResult(NamedTuple):
 
     Attributes
     ----------
-    found : dict of int to OpenRecord or None, or None
-        Records that were read; None for one that is damaged or missing.
+    found : dict or None
+        Chunks that were read, each with its stored size; None for one that is damaged or missing.
     """
 
     job: Job
     error: StoreError | None
-    found: dict[int, OpenRecord | None] | None = None
+    found: dict[tuple[int, int], tuple[Block, int] | None] | None = None
 
 
 def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
@@ -103,8 +104,8 @@ def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
     file = SqliteFile(data_dir / OUTBOX_FILE, durability, "outbox of durable receivers", DAMAGE_REMEDY)
     expected = read_marks(data_dir).outbox_commit  # first: a running cluster moves it on
     with file.peeking() as connection:
-        file.check_format(connection, outbox_format.READABLE_FORMATS)
-        last = outbox_format.last_commit(connection)
+        file.check_format(connection, outbox_migration.READABLE_FORMATS)
+        last = outbox_migration.last_commit(connection)
     if file.path.exists() and last < expected:
         file.report_loss(
             StoreError(
@@ -159,7 +160,7 @@ class OutboxStore:
             # It stays open: on a full disk there is room to open it only until the reserve is taken back.
             connection = self._own_connection()
             on_failure.callback(connection.close)
-            outbox_format.prepare(connection)
+            outbox_migration.prepare(connection)
             self.state = read_state(connection, OutboxState)
             self._marks.outbox_committed(self.state.commit)
             if not self.state.record_count:
@@ -190,13 +191,13 @@ class OutboxStore:
         """Readable when jobs have been reported; -1 once closed."""
         return self._thread.wake_fd
 
-    def receivers(self) -> list[StoredReceiver]:
-        """Return all receivers; raise `StoreError` if any is damaged or missing."""
+    def queues(self) -> list[tuple[StoredQueue, Definition | None]]:
+        """Return all queues; raise `StoreError` if any is damaged or missing."""
         with self._file.explained("read"):
-            return outbox_format.read_receivers(self._own_connection(), self.state)
+            return outbox_format.read_queues(self._own_connection(), self.state)
 
-    def records(self) -> Iterator[RecordHeader]:
-        """Yield the intact headers, oldest first; then count and discard the other records.
+    def records(self) -> Iterator[tuple[RecordHeader, dict[int, Progress]]]:
+        """Yield the intact headers and their progress by queue, oldest first; then discard the others.
 
         Raises
         ------
@@ -206,12 +207,18 @@ class OutboxStore:
         intact_count, damaged = 0, []
         with self._file.explained("read"):
             connection = self._own_connection()
+            progress: dict[int, dict[int, Progress]] = {}
+            for one in outbox_format.scan_progress(connection):
+                if one is None:
+                    self.health.damaged_records += 1
+                else:
+                    progress.setdefault(one.record, {})[one.queue] = one
             for number, header in outbox_format.scan_headers(connection):
                 if header is None:
                     damaged.append(number)
                 else:
                     intact_count += 1
-                    yield header
+                    yield header, progress.pop(number, {})
             if damaged or intact_count != self.state.record_count:
                 self._discard(connection, damaged, intact_count)
 
@@ -227,6 +234,7 @@ class OutboxStore:
         self.state.record_count = intact_count
         with connection:
             outbox_format.delete_rows(connection, "records", damaged)
+            outbox_format.delete_orphans(connection, self.state)
             write_state(connection, self.state)
 
     def start(self) -> None:
@@ -257,11 +265,14 @@ class OutboxStore:
 
     def _do(self, jobs: list[Job]) -> list[JobResult]:
         records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
-        additions: list[Addition] = [*records, *(job for job in jobs if isinstance(job, AddReceiver))]
-        deletions = [job for job in jobs if isinstance(job, RemoveReceiver | Settled)]
+        additions: list[Addition] = [
+            *records,
+            *(job for job in jobs if isinstance(job, AddQueue | Definition)),
+        ]
+        deletions = [job for job in jobs if isinstance(job, RemoveQueue | Settled)]
         add_error = delete_error = None
         if additions:
-            size_bytes = sum(len(record.body) for record in records)
+            size_bytes = sum(sum(record.header.chunk_sizes) for record in records)
             try:
                 with self._file.writing(size_bytes):
                     self._file.admit(self._own_connection(), size_bytes)
@@ -291,12 +302,21 @@ class OutboxStore:
         try:
             self._commit(jobs)
         except sqlite3.OperationalError:
-            finished = [number for job in jobs if isinstance(job, Settled) for number in job.finished]
+            checkpoints = [job for job in jobs if isinstance(job, Settled)]
+            finished = [number for job in checkpoints for number in job.finished]
+            chunks = [chunk for job in checkpoints for chunk in job.chunks]
+            progress = [one for job in checkpoints for one in job.progress]
             with self._using_reserve() as step:
-                # Receivers first: a record must not vanish from a queue that still holds it.
-                self._commit([job._replace(finished=[]) if isinstance(job, Settled) else job for job in jobs])
+                # Queues first: a record must not vanish from a queue that still holds it.
+                self._commit(
+                    [Settled(job.queues, [], [], []) if isinstance(job, Settled) else job for job in jobs]
+                )
                 for first in range(0, len(finished), step):
-                    self._commit([Settled([], finished[first : first + step])])
+                    self._commit([Settled([], finished[first : first + step], [], [])])
+                for first in range(0, len(progress), step):
+                    self._commit([Settled([], [], progress[first : first + step], [])])
+                for first in range(0, len(chunks), step):
+                    self._commit([Settled([], [], [], chunks[first : first + step])])
 
     @contextlib.contextmanager
     def _using_reserve(self) -> Iterator[int]:
@@ -333,21 +353,22 @@ class OutboxStore:
     ) -> list[JobResult]:
         found: list[JobResult] = []
         for job in jobs:
-            if isinstance(job, ReadRecords):
+            if isinstance(job, ReadChunks):
                 found.append(self._read(job))
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
-                found.append(JobResult(job, add_error if isinstance(job, AddReceiver) else delete_error))
+                is_addition = isinstance(job, AddQueue | Definition)
+                found.append(JobResult(job, add_error if is_addition else delete_error))
         return found
 
-    def _read(self, job: ReadRecords) -> JobResult:
-        found: dict[int, OpenRecord | None] = {}
+    def _read(self, job: ReadChunks) -> JobResult:
+        found: dict[tuple[int, int], tuple[Block, int] | None] = {}
         try:
             with self._file.explained("read"):
-                for number in job.numbers:
-                    record = outbox_format.read_record(self._own_connection(), number)
-                    found[number] = record and OpenRecord(record.header, decode_body(record.body))
+                for key in job.keys:
+                    chunk = outbox_format.read_chunk(self._own_connection(), *key)
+                    found[key] = None if chunk is None else (outbox_format.decode_chunk(chunk), len(chunk))
         except StoreError as error:
             return JobResult(job, error)
         return JobResult(job, None, found)
@@ -368,22 +389,31 @@ def _write(
     state.commit += 1
     state.record_count += len(records)
     with connection:
-        outbox_format.insert_records(connection, records)
+        if records:
+            state.chunk_count += outbox_format.insert_records(connection, records)
         for job in jobs:
             match job:
-                case AddReceiver(receiver):
-                    outbox_format.insert_receiver(connection, receiver)
+                case AddQueue(queue, definition):
+                    outbox_format.insert_queue(connection, queue)
+                    if definition is not None:
+                        outbox_format.put_definition(connection, definition)
                     state.receiver_count += 1
-                    state.last_receiver = max(state.last_receiver, receiver.number)
-                case RemoveReceiver(number, tenant, dropped):
+                    state.last_receiver = max(state.last_receiver, queue.number)
+                case Definition():
+                    outbox_format.put_definition(connection, job)
+                case RemoveQueue(number, tenant, dropped):
+                    outbox_format.delete_rows(connection, "definitions", [number])
                     if outbox_format.delete_rows(connection, "receivers", [number]):
                         state.receiver_count -= 1
                         if dropped:
                             total = state.forgotten_dropped.get(tenant, 0) + dropped
                             state.forgotten_dropped = {**state.forgotten_dropped, tenant: total}
-                case Settled(receivers, finished):
-                    outbox_format.update_receivers(connection, receivers)
-                    state.record_count -= outbox_format.delete_rows(connection, "records", finished)
+                case Settled(queues, finished, progress, chunks):
+                    outbox_format.update_queues(connection, queues)
+                    outbox_format.put_progress(connection, progress)
+                    numbers = [(record << CHUNK_BITS) + chunk for record, chunk in chunks]
+                    state.chunk_count -= outbox_format.delete_rows(connection, "chunks", numbers)
+                    outbox_format.delete_records(connection, finished, state)
         write_state(connection, state)
     return state
 

@@ -1,88 +1,105 @@
-"""Connects the `Outbox` state machine to its storage and to clients.
+"""Connects the `Outbox` state machine to its storage, to publishers and to consumers.
 
-`keep` queues a publication's record for writing. Once it is committed, the publisher gets its reply and
-`DurableSender` sends the notifications.
+`keep` queues a publication's record for writing. Once it is committed, the publisher gets its reply,
+`DurableSender` pushes the notifications to receivers, and `Consumers` leases those of named queues.
 """
 
 from __future__ import annotations
 
 import contextlib
-import zlib
+import logging
+import time
+from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any
+from itertools import accumulate
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas, RecordHeader, Settled
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, OpenRecord, encode_body
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
+from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
+from pubsub_cluster.coordinator.delivery.durable.intake import (
+    Matched,
+    QueueIntake,
+    Routed,
+    RuleTexts,
+    check_record_size,
+)
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
-    AddReceiver,
+    AddQueue,
+    Job,
+    JobResult,
     OutboxStore,
-    ReadRecords,
-    RemoveReceiver,
+    ReadChunks,
+    RemoveQueue,
     Shrink,
 )
-from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
-from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
-from pubsub_cluster.language.tenants import tenant_of, unqualified
-from pubsub_cluster.protocol.messages import WINDOW_DEFAULT, WINDOW_MAX, Buffer
+from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue
+from pubsub_cluster.language.errors import BusyError, StoreError
+from pubsub_cluster.protocol.messages import Buffer
 
-RECORD_SIZE_BYTES_MAX = 64 << 20
 OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
 BUSY_RETRY_AFTER_S = 0.02
 SETTLE_S = 0.05
 UNBLOCK_S = 0.1
 SWEEP_S = 30.0
-SHOWN_MAX = 100
+Done = Callable[[StoreError | None], None]
+log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class DurableService:
-    """Handles requests, storage and delivery for durable receivers.
+    """Stores queues and their notifications.
 
     Parameters
     ----------
     store : OutboxStore
     bounds : OutboxQuotas
-    on_owner : callable
-        ``on_owner(owner, has_receivers)``: an owner gained a durable receiver, or lost its last one.
+    rule_texts : RuleTexts
     on_pushed : callable
         ``on_pushed(owner, notifications, size_bytes)``: counts a push.
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
-    reply : callable
-        ``reply(identity, frames)``: answers a request.
     on_kept : callable
         ``on_kept(record, error)``: a record of `keep` is durable, or refused.
+
+    Attributes
+    ----------
+    on_backlog : callable
+        Called with a named queue that had no backlog and now has one.
+    refused : Counter of str
+        Publications refused by full queues, by tenant.
     """
 
     def __init__(
         self,
         store: OutboxStore,
         bounds: OutboxQuotas,
-        on_owner: Callable[[str, bool], None],
+        rule_texts: RuleTexts,
         on_pushed: Callable[[str, int, int], None],
         send: Callable[[bytes, list[Buffer]], bool],
-        reply: Callable[[bytes, Sequence[Buffer]], None],
         on_kept: Callable[[int, StoreError | None], None],
     ) -> None:
-        self._store = store
+        self._store, self._on_kept = store, on_kept
         self.health = store.health
-        self._on_owner = on_owner
-        self._reply = reply
-        self._on_kept = on_kept
+        self.on_backlog: Callable[[Queue], None] = lambda _: None
+        self.refused: Counter[str] = Counter()
         self.outbox = Outbox(bounds)
-        receivers, state = store.receivers(), store.state
-        self.outbox.restore(receivers, store.records(), state.last_receiver, state.forgotten_dropped)
-        for receiver in self.outbox.receivers:
-            on_owner(receiver.owner, True)
-        self._asking: dict[int, list[tuple[bytes, str, int]]] = {}  # requests awaiting a receiver's commit
-        self._forgetting: dict[int, list[tuple[bytes, str]]] = {}
+        self.outbox.dropped.update(store.state.forgotten_dropped)
+        now_s, wall_s = time.monotonic(), time.time()
+        self.outbox.restore(
+            store.queues(), store.records(), store.state.last_receiver, lambda at: now_s - max(0, wall_s - at)
+        )
+        self._intake = QueueIntake(self.outbox.queues, rule_texts)
+        self._cache = ChunkCache(store.put)
+        self.sender = DurableSender(self.outbox, send, self._cache, on_pushed)
+        self.consumers = Consumers(self.outbox, self._cache, send)
+        self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
-        self._sender = DurableSender(self.outbox, send, store.put, on_pushed)
-        self.work = self._sender.work
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = 0.0
 
@@ -93,108 +110,112 @@ class DurableService:
 
     @property
     def active(self) -> bool:
-        """True when there are receivers."""
-        return len(self.outbox.receivers) > 0
+        """True when there are queues."""
+        return len(self.outbox.queues) > 0
 
     @property
     def busy(self) -> bool:
         """True when something can be sent at once."""
-        return self._sender.busy
+        return self.sender.busy or self.consumers.busy
 
     def start(self) -> None:
         """Start the commit thread."""
         self._store.start()
 
-    # ---- requests ------------------------------------------------------------------------------
+    def work(self, now_s: float) -> None:
+        """Send what is ready."""
+        self.sender.work()
+        self.consumers.work(now_s)
 
-    def listen(
-        self, identity: bytes, request: str, owner: str, name: str, window: Any
-    ) -> dict[str, Any] | None:
-        """Attach a connection to a receiver; return the reply, or None if it is deferred.
+    # ---- queues; each call raises `StoreError` if the write queue is full ----------------------
 
-        Raises
-        ------
-        ProtocolError, LimitError, StoreError
-            The window is invalid, there are too many receivers, or the write queue is full.
-        """
-        window = WINDOW_DEFAULT if window is None else window
-        if type(window) is not int or not 1 <= window <= WINDOW_MAX:
-            raise ProtocolError(
-                "`window` must be an integer in the allowed range", seen=window, limit=f"1 to {WINDOW_MAX:,}"
-            )
-        receiver = self.outbox.receivers.find(owner, name)
-        if receiver is not None and receiver.is_open:
-            return self._connected(receiver, identity, window)
-        if receiver is None:
-            receiver = self.outbox.make(owner, name)
-            row = StoredReceiver(receiver.number, owner, name, 0, receiver.head, 0)
-            try:
-                self._store.put(AddReceiver(row))
-            except StoreError:
-                self.outbox.forget(receiver)
-                raise
-        self._asking.setdefault(receiver.number, []).append((identity, request, window))
-        return None
+    def create(self, owner: str, name: str, define: Callable[[int], Definition] | None, done: Done) -> Queue:
+        """Make a queue as `Outbox.make` does, and open it once it is stored."""
+        queue = self.outbox.make(owner, name, define)
 
-    def unlisten(self, identity: bytes, owner: str, name: str) -> None:
-        """Detach a connection, keeping the receiver and its notifications."""
-        receiver = self.outbox.receivers.find(owner, name)
-        if receiver is not None:
-            self.outbox.receivers.disconnect(receiver, identity)
+        def finish(error: StoreError | None) -> None:
+            if error is None:
+                queue.is_open = True
+            else:
+                self.outbox.forget(queue)
+            done(error)
 
-    def forget(self, identity: bytes, request: str, owner: str, name: str) -> dict[str, Any] | None:
-        """Remove a receiver and its notifications; return the reply, or None if it is deferred."""
-        receiver = self.outbox.receivers.find(owner, name)
-        if receiver is None or not receiver.is_open:
-            return {"forgotten": False}
-        self._store.put(RemoveReceiver(receiver.number, tenant_of(owner), receiver.dropped))
-        self._forgetting.setdefault(receiver.number, []).append((identity, request))
-        return None
+        try:
+            self._submit(AddQueue(StoredQueue(queue.number, owner, name, 0, 1, 0), queue.definition), finish)
+        except StoreError:
+            self.outbox.forget(queue)
+            raise
+        return queue
 
-    def acknowledge(
-        self, number: Any, sequence: Any, check_owner: Callable[[str], None] | None = None
-    ) -> None:
-        """Acknowledge up to `sequence`; ignored for a removed receiver. `check_owner` may raise to refuse.
+    def redefine(self, queue: Queue, definition: Definition, done: Done) -> None:
+        """Replace a named queue's definition once the new one is stored."""
 
-        Raises
-        ------
-        ProtocolError
-            An argument is not an integer, or the sequence does not exist yet.
-        """
-        if type(number) is not int or type(sequence) is not int:
-            raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
-        if check_owner is not None and (receiver := self.outbox.receivers.get(number)) is not None:
-            check_owner(receiver.owner)
-        receiver = self.outbox.acknowledge(number, sequence)
-        if receiver is not None and receiver.identity is not None:
-            self._sender.wake(receiver)
+        def finish(error: StoreError | None) -> None:
+            if error is None:
+                self.outbox.redefine(queue, definition)
+            done(error)
 
-    def _connected(self, receiver: Receiver, identity: bytes, window: int) -> dict[str, Any]:
-        # After a reconnect, the request on the closed connection may be read later than its repetition.
-        if receiver.identity in (None, identity) or not self._sender.is_gone(receiver, identity):
-            before = self.outbox.receivers.connect(receiver, identity, window)
-            if before is not None:
-                self._sender.end(receiver, before, "taken_over")
-        self._sender.wake(receiver)
-        names = {"owner": unqualified(receiver.owner), "durable": receiver.name}
-        return {**names, "number": receiver.number, "sequence": receiver.acked + 1, "last": receiver.kept}
+        self._submit(definition, finish)
+
+    def delete(self, queue: Queue, done: Done) -> None:
+        """Remove a queue and its notifications once that is stored."""
+
+        def finish(error: StoreError | None) -> None:
+            if error is None and queue in self.outbox.queues:
+                identity = self.outbox.forget(queue)
+                if identity is not None:
+                    self.sender.end(queue, identity, "forgotten")
+            done(error)
+
+        self._submit(RemoveQueue(queue.number, queue.tenant, queue.dropped), finish)
+
+    def _submit(self, job: Job, done: Done) -> None:
+        self._store.put(job)
+        self._when_done[id(job)] = done
 
     # ---- publications --------------------------------------------------------------------------
 
-    def keep(self, publisher: str, batch_id: str, fingerprint: int, body: Body) -> int:
+    def keep(self, matched: Matched) -> int:
         """Store a publication's notifications; return the record its reply must wait for, or 0.
 
         Raises
         ------
         BusyError
-            The write queue is full.
+            A refusing queue or the write queue is full.
         LimitError
             The record is too large.
         """
-        encoded = encode_body(body)
-        check_record_size(len(encoded))
+        routed = self._intake.route(matched)
+        return 0 if routed is None else self.store_routed(*matched[:3], routed)
+
+    def store_routed(self, publisher: str, batch_id: str, fingerprint: int, routed: Routed) -> int:
+        """Do what `keep` does once the notifications are built."""
+        chunks = list(map(outbox_format.encode, routed.blocks))
+        sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in routed.blocks))
+        size_bytes = sum(sizes)
+        check_record_size(size_bytes)
+        self._check_write_queue(size_bytes)
+        header = RecordHeader(0, publisher, batch_id, fingerprint, routed.shares, ends, sizes, time.time())
+        header = self.outbox.without_known(header)
+        if not header.shares:
+            return 0
+        if self.outbox.queues.named_count:
+            self._check_room(header, size_bytes)
+        header = self.outbox.stage(header, time.monotonic())
+        try:
+            self._store.put(StoredRecord(header, chunks))
+        except StoreError:
+            self.outbox.failed(header.number)
+            raise
+        self._outstanding[header.number] = size_bytes
+        self._outstanding_bytes += size_bytes
+        for chunk, block in enumerate(routed.blocks):
+            self._cache.put((header.number, chunk), block, sizes[chunk])
+        return header.number
+
+    def _check_write_queue(self, size_bytes: int) -> None:
         if len(self._outstanding) >= OUTSTANDING_MAX or (
-            self._outstanding and self._outstanding_bytes + len(encoded) > OUTSTANDING_SIZE_BYTES_MAX
+            self._outstanding and self._outstanding_bytes + size_bytes > OUTSTANDING_SIZE_BYTES_MAX
         ):
             raise BusyError(
                 "the outbox write queue is full",
@@ -203,21 +224,17 @@ class DurableService:
                 remedy="Retry after `retry_after_s`.",
                 retry_after_s=BUSY_RETRY_AFTER_S,
             )
-        staged = self.outbox.stage(publisher, batch_id, fingerprint, body.events_by_owner(), len(encoded))
-        if staged is None:
-            return 0
-        header = RecordHeader(
-            staged.number, publisher, batch_id, len(encoded), staged.shares, fingerprint, zlib.crc32(encoded)
-        )
-        try:
-            self._store.put(StoredRecord(header, encoded))
-        except StoreError:
-            self.outbox.failed(staged.number)
-            raise
-        self._outstanding[staged.number] = len(encoded)
-        self._outstanding_bytes += len(encoded)
-        self._sender.remember(staged.number, OpenRecord(header, body))
-        return staged.number
+
+    def _check_room(self, header: RecordHeader, size_bytes: int) -> None:
+        outbox = self.outbox
+        for share in header.shares:
+            if (queue := outbox.queues[share.queue]).refuses:
+                try:
+                    outbox.usage.check_room(outbox.bounds, queue, share.count, size_bytes)
+                except BusyError:
+                    self.consumers.of(queue).refused += 1
+                    self.refused[queue.tenant] += 1
+                    raise
 
     # ---- the disk ------------------------------------------------------------------------------
 
@@ -227,21 +244,16 @@ class DurableService:
             match done.job:
                 case StoredRecord(header):
                     self._on_record(header.number, done.error)
-                case AddReceiver(row):
-                    self._on_made(row, done.error)
-                case RemoveReceiver(number):
-                    self._on_removed(number, done.error)
                 case Settled() as settled:
                     self._settling = False
                     if done.error is not None:
                         self.outbox.settle_again(settled)
-                case ReadRecords(numbers):
-                    for number, record in (done.found or {}).items():
-                        if record is None and self.outbox.lost(number):
-                            self._store.health.damaged_records += 1
-                    self._sender.on_read(numbers, done)
+                case ReadChunks() as job:
+                    self._on_read(job, done)
                 case Shrink():
                     self._shrinking = False
+                case job:
+                    self._when_done.pop(id(job))(done.error)
 
     def damage_found(self, count: int, numbers: Sequence[int]) -> None:
         """Take the result of a check: `count` damaged or missing rows, with these records among them."""
@@ -252,61 +264,59 @@ class DurableService:
     def _on_record(self, number: int, error: StoreError | None) -> None:
         self._outstanding_bytes -= self._outstanding.pop(number)
         if error is None:
-            for receiver in self.outbox.committed(number):
-                self._sender.wake(receiver)
+            now_s = time.monotonic()
+            for queue, count in self.outbox.committed(number):
+                if queue.definition is None:
+                    self.sender.wake(queue)
+                    continue
+                self.consumers.of(queue).queued.add(count, now_s)
+                self.consumers.wake(queue)
+                if queue.waiting_count - queue.dead_count <= count:
+                    self.on_backlog(queue)
         else:
             self.outbox.failed(number)
-            self._sender.close(number)
+            self._cache.forget(number)
             if not self._outstanding:
                 self._store.resume()
         self._on_kept(number, error)
 
-    def _on_made(self, row: StoredReceiver, error: StoreError | None) -> None:
-        receiver = self.outbox.receivers.get(row.number)
-        assert receiver is not None, "a receiver is only removed after it is stored"
-        asking = self._asking.pop(row.number)
-        if error is None:
-            receiver.is_open = True
-            self._on_owner(receiver.owner, True)
-        else:
-            self.outbox.forget(receiver)
-        for identity, request, window in asking:
-            fields = self._connected(receiver, identity, window) if error is None else {}
-            self._reply(identity, Reply(fields, error=error).frames(request))
-
-    def _on_removed(self, number: int, error: StoreError | None) -> None:
-        receiver = self.outbox.receivers.get(number)
-        if error is None and receiver is not None:
-            identity = self.outbox.forget(receiver)
-            if not self.outbox.receivers.of(receiver.owner):
-                self._on_owner(receiver.owner, False)
-            if identity is not None:
-                self._sender.end(receiver, identity, "forgotten")
-        for identity, request in self._forgetting.pop(number, []):
-            self._reply(identity, Reply({"forgotten": True}, error=error).frames(request))
+    def _on_read(self, job: ReadChunks, done: JobResult) -> None:
+        self._cache.done(job)
+        if done.error is not None:
+            log.error("stored notifications cannot be read: %s", done.error)
+        found = done.found or {}
+        for key, chunk in reversed(found.items()):  # so that the one that is needed first stays longest
+            if chunk is not None:
+                self._cache.put(key, *chunk)
+            elif self.outbox.lost(*key):
+                self._store.health.damaged_records += 1
+        self.sender.on_read(done.error is not None)
+        blocks = {key: None if chunk is None else chunk[0] for key, chunk in found.items()}
+        self.consumers.on_read(blocks, done.error, time.monotonic())
 
     # ---- what time makes due, and the end -----------------------------------------------------
 
     def tick(self, now_s: float) -> None:
         """Run periodic work."""
+        self.consumers.tick(now_s)
         if not self._settling and now_s - self._settled_at_s >= SETTLE_S:
             self._settled_at_s = now_s
             self._settle()
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
-            self._sender.try_again()
+            self.sender.try_again()
             self._shrink()
             self._store.health.tick(now_s)
         if now_s - self._swept_at_s >= SWEEP_S:
             self._swept_at_s = now_s
-            self._sender.sweep()
+            self.sender.sweep()
 
     def _settle(self, is_final: bool = False) -> None:
         settled = self.outbox.settled(is_final)
         if settled is None:
             return
         for number in settled.finished:
-            self._sender.close(number)
+            self._cache.forget(number)
         try:
             self._store.put(settled)
             self._settling = True
@@ -325,43 +335,3 @@ class DurableService:
         self._settle(is_final=True)
         self._store.close()
         self.poll()
-
-    def status(self, tenant: str | None = None) -> dict[str, Any]:
-        """Return the status of one tenant or of all, listing the largest backlogs first."""
-        chosen = self.outbox.receivers if tenant is None else self.outbox.receivers.of_tenant(tenant)
-        receivers = sorted((one for one in chosen if one.is_open), key=lambda one: -one.waiting_count)
-        shown = [
-            {
-                "tenant": tenant_of(one.owner),
-                "owner": unqualified(one.owner),
-                "name": one.name,
-                "connected": one.identity is not None,
-                "waiting": one.waiting_count,
-                "size_bytes": one.size_bytes,
-                "acknowledged": one.acked,
-                "dropped": one.dropped,
-            }
-            for one in receivers[:SHOWN_MAX]
-        ]
-        return {
-            "count": len(receivers),
-            "waiting": sum(one.waiting_count for one in receivers),
-            "dropped": self.outbox.dropped.total() if tenant is None else self.outbox.dropped[tenant],
-            "size_bytes": self.outbox.size_bytes
-            if tenant is None
-            else sum(one.size_bytes for one in receivers),
-            "receivers": shown,
-            **self._store.health.status(),
-        }
-
-
-def check_record_size(size_bytes: int) -> None:
-    """Raise `LimitError` if a record of at least this size cannot be stored."""
-    if size_bytes > RECORD_SIZE_BYTES_MAX:
-        raise LimitError(
-            "the batch's durable notifications exceed the size limit",
-            seen=size_bytes,
-            limit=RECORD_SIZE_BYTES_MAX,
-            remedy="Publish fewer events at a time.",
-            limit_name="RECORD_SIZE_BYTES_MAX",
-        )

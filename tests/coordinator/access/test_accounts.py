@@ -18,7 +18,7 @@ from pubsub_cluster.coordinator.access.audit import DENIALS_PER_INTERVAL_MAX, Au
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.rules import Principal, authorise
-from pubsub_cluster.coordinator.delivery.durable.receivers import Receivers
+from pubsub_cluster.coordinator.delivery.durable.queues import Queues
 from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
 
 
@@ -112,7 +112,7 @@ def test_bad_credentials_do_not_fall_back_to_the_owners_rights(tmp_data_dir, tmp
 def test_the_rate_quota_admits_a_large_batch_and_names_the_delay(tmp_path):
     accounts = Accounts(tmp_path)
     accounts.quotas["acme"] = {"event_rate": 100}
-    quotas = PublishQuotas(accounts, Receivers())
+    quotas = PublishQuotas(accounts, Queues())
     quotas.check("acme", 300, 0.0)
     quotas.charge("acme", 300, 0.0)
     with pytest.raises(QuotaError) as refused:

@@ -8,7 +8,8 @@ import orjson
 import pytest
 
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.notifications import listeners
 from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
@@ -18,6 +19,7 @@ from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained import process
 from pubsub_cluster.workers.retained.store import Batch, RetainedEvents
+from tests.support.outbox_driver import stage
 
 BUSY, QUIET = qualified("busy", "name"), qualified("quiet", "name")
 
@@ -77,7 +79,7 @@ def test_durable_receivers_are_left_for_other_tenants():
         outbox.make(BUSY, str(number))
     with pytest.raises(LimitError, match="reserved for others"):
         outbox.make(BUSY, "more")
-    assert outbox.make(QUIET, "first") in outbox.receivers
+    assert outbox.make(QUIET, "first") in outbox.queues
 
 
 def test_listeners_are_left_for_other_tenants(monkeypatch):
@@ -106,5 +108,5 @@ def test_a_full_outbox_drops_notifications_of_the_largest_backlog(limit):
     quiet, busy = outbox.make(QUIET, "d"), outbox.make(BUSY, "d")
     quiet.is_open = busy.is_open = True
     for number, owner in enumerate([QUIET] * 2 + [BUSY] * 10):
-        outbox.committed(outbox.stage(owner, str(number), 0, {owner: [(0, 10)]}, 10).number)
+        outbox.committed(stage(outbox, str(number), {owner: 1}, 10, 10).number)
     assert [(one.waiting_count, one.dropped) for one in (quiet, busy)] == [(2, 0), (3, 7)]

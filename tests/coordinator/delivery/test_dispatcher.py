@@ -21,7 +21,6 @@ from pubsub_cluster.coordinator.notifications.notifications import (
     NotificationBatch,
     build_notifications,
 )
-from pubsub_cluster.language.errors import BusyError
 
 OWNERS = 6
 
@@ -174,23 +173,6 @@ def test_names_are_looked_up_once_per_catalogue_and_change_of_listeners() -> Non
     other: Any = Rows([1, 0])
     other.owner_name = lambda idx: f"o{1 - idx}"
     assert listeners.numbers(owners, other, 2).tolist() == [NO_OWNER, 0, NO_OWNER]
-
-
-def test_a_publication_that_is_refused_is_not_counted() -> None:
-    class Refusing:
-        active = True
-
-        def keep(self, *_: Any) -> int:
-            raise BusyError("the disk is behind")
-
-    desk: Any = Dispatcher(lambda *_: True)
-    catalogue: Any = Rows([0, 1])
-    desk.listen(b"c", "o0")
-    desk.listeners.keep("o1", True)
-    desk.durable = Refusing()
-    with pytest.raises(BusyError):
-        desk.notify(merged_of([[0, 1], [0]]), catalogue, 2, "p", "b", lambda idxs: [b"1" for _ in idxs])
-    assert desk.listeners.sequences[:2].tolist() == [0, 0], "a listener would take it for a loss"
 
 
 def test_what_finds_no_room_is_counted_and_told_with_the_next() -> None:

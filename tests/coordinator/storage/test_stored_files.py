@@ -9,8 +9,8 @@ from dataclasses import asdict
 
 import pytest
 
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, AddReceiver, OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.receivers import StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, AddQueue, OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
 from pubsub_cluster.coordinator.maintenance import backup, process
 from pubsub_cluster.coordinator.storage import log_compaction, sqlite_file
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
@@ -25,7 +25,7 @@ from pubsub_cluster.shm.files import packed_file
 from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 from tests.support.kept_catalogue import change_at_random, new_registry, table, task_for
 
-RECEIVER = StoredReceiver(1, "ann", "mailer", 0, 0, 0)
+RECEIVER = StoredQueue(1, "ann", "mailer", 0, 0, 0)
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def crashed(tmp_path, tmp_data_dir):
     """A data directory as a crash leaves it, with one receiver in the outbox's WAL."""
     with closing(OutboxStore(tmp_data_dir, "full")) as store:
         store.start()
-        store.put(AddReceiver(RECEIVER))
+        store.put(AddQueue(RECEIVER))
         assert select.select([store.wake_fd], [], [], 30)[0]
         return shutil.copytree(tmp_data_dir, tmp_path / "crashed")
 
@@ -49,7 +49,7 @@ def registry(tmp_path):
 
 def receivers(data_dir, durability="full", after_crash=False):
     with closing(OutboxStore(data_dir, durability, after_crash)) as store:
-        return store.receivers()
+        return [queue for queue, _ in store.queues()]
 
 
 def test_a_lost_outbox_wal_is_refused_until_it_is_put_back(crashed):

@@ -9,16 +9,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from pubsub_cluster.coordinator.delivery.durable.outbox import (
-    Outbox,
-    OutboxQuotas,
-    RecordHeader,
-    Settled,
-    Staged,
-    StoredShare,
-)
-from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue, StoredShare
 from pubsub_cluster.language.errors import LimitError, ProtocolError
+from tests.support.outbox_driver import stage
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")
 BOUNDS = OutboxQuotas(receivers_max=4, notifications_max=6, shares_max=9)
@@ -29,18 +25,32 @@ class Disk:
     """What is stored, and what waits to be: in order, as the thread would carry it out."""
 
     def __init__(self) -> None:
-        self.receivers: dict[int, StoredReceiver] = {}
+        self.receivers: dict[int, StoredQueue] = {}
         self.records: dict[int, RecordHeader] = {}
         self.last_receiver = 0
+        self.definitions = {}
+        self.progress = defaultdict(dict)
 
-    def keep(self, staged: Staged, batch_id: str) -> None:
-        self.records[staged.number] = RecordHeader(staged.number, "p", batch_id, 1, staged.shares, 7, 0)
+    def keep(self, header: RecordHeader) -> None:
+        self.records[header.number] = header
 
     def settle(self, settled: Settled) -> None:
-        for row in settled.receivers:
+        for row in settled.queues:
             self.receivers[row.number] = row
+        for one in settled.progress:
+            self.progress[one.record][one.queue] = one
         for number in settled.finished:
             self.records.pop(number, None)
+            self.progress.pop(number, None)
+
+    def restored(self, bounds: OutboxQuotas) -> Outbox:
+        outbox = Outbox(bounds)
+        outbox.restore(
+            [(row, self.definitions.get(row.number)) for row in self.receivers.values()],
+            [(header, self.progress[header.number]) for header in self.records.values()],
+            self.last_receiver,
+        )
+        return outbox
 
 
 class OutboxMachine(RuleBasedStateMachine):
@@ -50,58 +60,57 @@ class OutboxMachine(RuleBasedStateMachine):
         super().__init__()
         self.disk = Disk()
         self.outbox = Outbox(BOUNDS)
-        self.waiting: list[tuple[Staged, str]] = []
+        self.waiting: list[tuple[RecordHeader, str]] = []
         self.batches = 0
         self.told: dict[int, dict[int, Key]] = defaultdict(dict)  # by receiver and sequence, if durable
         self.pushed: dict[int, set[int]] = defaultdict(set)  # sequences, on the present connection
         self.retry: Settled | None = None
 
-    def every(self) -> list[Receiver]:
-        return list(self.outbox.receivers)
+    def every(self) -> list[Queue]:
+        return list(self.outbox.queues)
 
     @initialize()
     def begin(self) -> None:
         """Most examples have no receiver otherwise: rules are left out at random."""
         self.make("ann", "a")
         self.connect("ann", "a", 3)
-        self.publish({"ann": {0, 2}})
+        self.publish({"ann": 2})
         self.commit()
 
     @rule(owner=st.sampled_from(OWNERS), name=st.sampled_from(NAMES))
     def make(self, owner: str, name: str) -> None:
-        if self.outbox.receivers.find(owner, name) is None:
+        if self.outbox.queues.find(owner, name) is None:
             receiver = self.outbox.make(owner, name)
-            self.disk.receivers[receiver.number] = StoredReceiver(receiver.number, owner, name, 0, 1, 0)
+            self.disk.receivers[receiver.number] = StoredQueue(receiver.number, owner, name, 0, 1, 0)
             self.disk.last_receiver = receiver.number
             receiver.is_open = True
 
     @rule(owner=st.sampled_from(OWNERS), name=st.sampled_from(NAMES), window=st.integers(1, 4))
     def connect(self, owner: str, name: str, window: int) -> None:
-        receiver = self.outbox.receivers.find(owner, name)
+        receiver = self.outbox.queues.find(owner, name)
         if receiver is not None:
-            self.outbox.receivers.connect(receiver, b"c" + name.encode(), window)
+            self.outbox.queues.connect(receiver, b"c" + name.encode(), window)
             self.pushed[receiver.number].clear()
 
     @rule(name=st.sampled_from(NAMES))
     def gone(self, name: str) -> None:
-        self.outbox.receivers.gone(b"c" + name.encode())
-        assert not [r for r in self.outbox.receivers.connected() if r.identity == b"c" + name.encode()]
+        self.outbox.queues.gone(b"c" + name.encode())
+        assert not [r for r in self.outbox.queues.connected() if r.identity == b"c" + name.encode()]
 
     @rule(owner=st.sampled_from(OWNERS), name=st.sampled_from(NAMES))
     def forget(self, owner: str, name: str) -> None:
-        receiver = self.outbox.receivers.find(owner, name)
+        receiver = self.outbox.queues.find(owner, name)
         if receiver is not None:
             self.outbox.forget(receiver)
             del self.disk.receivers[receiver.number]
 
-    @rule(events=st.dictionaries(st.sampled_from(OWNERS), st.sets(st.integers(0, 3), min_size=1), min_size=1))
-    def publish(self, events: dict[str, set[int]]) -> None:
+    @rule(events=st.dictionaries(st.sampled_from(OWNERS), st.integers(1, 4), min_size=1))
+    def publish(self, events: dict[str, int]) -> None:
         self.batches += 1
         self.stage(f"b{self.batches}", events)
 
-    def stage(self, batch_id: str, events: dict[str, set[int]]) -> Staged | None:
-        told = {owner: [(idx, 1) for idx in sorted(idxs)] for owner, idxs in events.items()}
-        staged = self.outbox.stage("p", batch_id, 7, told, 1)
+    def stage(self, batch_id: str, events: dict[str, int]) -> RecordHeader | None:
+        staged = stage(self.outbox, batch_id, events)
         if staged is not None:
             self.waiting.append((staged, batch_id))
         return staged
@@ -110,10 +119,10 @@ class OutboxMachine(RuleBasedStateMachine):
     def commit(self) -> None:
         if self.waiting:
             staged, batch_id = self.waiting.pop(0)
-            self.disk.keep(staged, batch_id)
+            self.disk.keep(staged)
             for share in staged.shares:
-                for place, idx in enumerate(share.event_idxs):
-                    self.told[share.receiver][share.first + place] = (batch_id, idx)
+                for idx in range(share.count):
+                    self.told[share.queue][share.first + idx] = (batch_id, idx)
             self.outbox.committed(staged.number)
 
     @rule()
@@ -135,12 +144,11 @@ class OutboxMachine(RuleBasedStateMachine):
 
     @rule(count=st.integers(1, 3), blocked=st.booleans())
     def push(self, count: int, blocked: bool) -> None:
-        for receiver in self.outbox.receivers.connected():
+        for receiver in self.outbox.queues.connected():
             push = self.outbox.next_push(receiver)
             if push is None:
                 continue
-            assert push.record in self.disk.records, "told before it was durable"
-            assert push.record == self.outbox.upcoming(receiver, 2, 1)[0]
+            assert push.share.record.number in self.disk.records, "told before it was durable"
             count = min(count, push.count_max)
             for sequence in range(push.sequence, push.sequence + count):
                 assert sequence not in self.pushed[receiver.number], "told twice on one connection"
@@ -162,10 +170,7 @@ class OutboxMachine(RuleBasedStateMachine):
     @rule()
     def restart(self) -> None:
         before = {receiver.number: (receiver.head, receiver.kept) for receiver in self.every()}
-        self.outbox = Outbox(BOUNDS)
-        self.outbox.restore(
-            list(self.disk.receivers.values()), list(self.disk.records.values()), self.disk.last_receiver
-        )
+        self.outbox = self.disk.restored(BOUNDS)
         self.waiting.clear()
         for receiver in self.every():
             head, kept = before[receiver.number]
@@ -174,32 +179,39 @@ class OutboxMachine(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def publish_again(self, data: st.DataObject) -> None:
-        """After a restart what is stored of a publication is not stored again, and its other events are."""
+        """After a restart, a stored share is not stored again, unless its matches have changed."""
         if not self.disk.records or self.waiting:
             return
-        number = data.draw(st.sampled_from(sorted(self.disk.records)))
-        _, _, batch_id, _, shares, *_ = self.disk.records[number]
+        header = self.disk.records[data.draw(st.sampled_from(sorted(self.disk.records)))]
         self.restart()
-        staged = self.stage(batch_id, {owner: {0, 1, 2, 3} for owner in OWNERS})
-        for share in staged.shares if staged else []:
-            stored = [idx for one in shares if one.receiver == share.receiver for idx in one.event_idxs]
-            assert not set(stored) & set(share.event_idxs)
+        stored = {
+            (share.queue, share.count)
+            for one in self.disk.records.values()
+            for share in one.shares
+            if one.batch_id == header.batch_id
+        }
+        staged = self.stage(header.batch_id, dict.fromkeys(OWNERS, 4))
+        new = {share.queue for share in staged.shares} if staged else set()
+        assert new == {one.number for one in self.every() if (one.number, 4) not in stored}
 
     @invariant()
     def what_is_kept_is_a_run_and_within_bounds(self) -> None:
         for receiver in self.every():
-            sequences = [s for share in receiver.queue for s in range(share.first, share.last + 1)]
+            sequences = [s for share in receiver.shares for s in range(share.first, share.last + 1)]
             assert not sequences or sequences[-1] == receiver.next - 1
             assert [s for s in sequences if s >= receiver.head] == list(range(receiver.head, receiver.next))
             assert receiver.waiting_count <= BOUNDS.notifications_max
             assert receiver.acked < receiver.head
             # All that was told is acknowledged, given up, or kept.
             assert receiver.dropped <= receiver.head - 1
-            assert receiver.size_bytes == sum(s.size_bytes for s in receiver.queue if s.record.is_committed)
+            assert receiver.size_bytes == sum(s.size_bytes for s in receiver.shares if s.record.is_committed)
             stored = {share.first for header in self.disk.records.values() for share in header.shares}
-            assert all(share.first in stored for share in receiver.queue if share.record.is_committed)
-        assert self.outbox.share_count == sum(len(receiver.queue) for receiver in self.every())
-        assert self.outbox.share_count <= BOUNDS.shares_max + len(self.waiting) * len(OWNERS) * len(NAMES) + 4
+            assert all(share.first in stored for share in receiver.shares if share.record.is_committed)
+        assert self.outbox.usage.share_count == sum(len(receiver.shares) for receiver in self.every())
+        assert (
+            self.outbox.usage.share_count
+            <= BOUNDS.shares_max + len(self.waiting) * len(OWNERS) * len(NAMES) + 4
+        )
 
 
 OutboxMachine.TestCase.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
@@ -214,14 +226,14 @@ def outbox_with(bounds: OutboxQuotas = BOUNDS, *owners: str) -> Outbox:
 
 
 def publish(outbox: Outbox, batch_id: str, count: int, size_bytes: int = 1, owner: str = "ann") -> None:
-    staged = outbox.stage("p", batch_id, 7, {owner: [(idx, size_bytes) for idx in range(count)]}, 1)
+    staged = stage(outbox, batch_id, {owner: count}, size_bytes)
     assert staged is not None
     outbox.committed(staged.number)
 
 
 def test_the_oldest_is_dropped_beyond_the_bounds_and_counted() -> None:
     outbox = outbox_with(OutboxQuotas(notifications_max=5, size_bytes_max=100), "ann")
-    (receiver,) = outbox.receivers
+    (receiver,) = outbox.queues
     publish(outbox, "b1", 4)
     publish(outbox, "b2", 4)
     assert (receiver.head, receiver.kept, receiver.dropped) == (4, 8, 3)
@@ -233,29 +245,29 @@ def test_the_oldest_is_dropped_beyond_the_bounds_and_counted() -> None:
 
 def test_a_record_that_was_refused_and_is_there_all_the_same_gives_way() -> None:
     outbox = Outbox(BOUNDS)
+    shares = {"good": (1, 2), "refused": (3, 3), "later": (3, 1)}
     records = [
-        (1, "p", "good", 1, [StoredShare(1, 1, [0, 1], 2)]),
-        (2, "p", "refused", 1, [StoredShare(1, 3, [0, 1, 2], 3)]),
-        (3, "p", "later", 1, [StoredShare(1, 3, [0], 1)]),
+        (RecordHeader(number, "p", name, 7, [StoredShare(1, count, count, None, 0, first)], [count], [1]), {})
+        for number, (name, (first, count)) in enumerate(shares.items(), 1)
     ]
-    outbox.restore([StoredReceiver(1, "ann", "a", 0, 1, 0)], [RecordHeader(*one, 7, 0) for one in records], 1)
-    (receiver,) = outbox.receivers
-    assert [(share.first, share.last, share.record.number) for share in receiver.queue] == [
+    outbox.restore([(StoredQueue(1, "ann", "a", 0, 1, 0), None)], records, 1)
+    (receiver,) = outbox.queues
+    assert [(share.first, share.last, share.record.number) for share in receiver.shares] == [
         (1, 2, 1),
         (3, 3, 3),
     ]
-    assert (receiver.kept, receiver.size_bytes, outbox.share_count) == (3, 3, 2)
+    assert (receiver.kept, receiver.size_bytes, outbox.usage.share_count) == (3, 3, 2)
     settled = outbox.settled()
     assert settled is not None and settled.finished == [2]
 
 
 def test_all_together_are_bounded_by_dropping_the_oldest_record() -> None:
     outbox = outbox_with(OutboxQuotas(shares_max=3, all_size_bytes_max=100), "ann", "bob")
-    ann, bob = outbox.receivers
+    ann, bob = outbox.queues
     for number in range(3):
         publish(outbox, f"a{number}", 1)
     publish(outbox, "b", 1, owner="bob")
-    assert (ann.dropped, bob.dropped, outbox.share_count) == (1, 0, 3)
+    assert (ann.dropped, bob.dropped, outbox.usage.share_count) == (1, 0, 3)
     settled = outbox.settled()
     assert settled is not None and settled.finished == [1]
 
@@ -263,10 +275,10 @@ def test_all_together_are_bounded_by_dropping_the_oldest_record() -> None:
 @pytest.mark.parametrize("window", [1, 2, 10])
 def test_a_record_that_cannot_be_read_is_a_gap(window: int) -> None:
     outbox = outbox_with(OutboxQuotas(), "ann")
-    (receiver,) = outbox.receivers
+    (receiver,) = outbox.queues
     for batch in range(5):
         publish(outbox, f"b{batch}", 2)
-    outbox.receivers.connect(receiver, b"c", window)
+    outbox.queues.connect(receiver, b"c", window)
     assert [outbox.lost(number) for number in (2, 3, 3, 5)] == [1, 1, 0, 1]
     assert (receiver.head, receiver.dropped) == (1, 6)
     told = []
@@ -284,7 +296,7 @@ def test_a_record_that_cannot_be_read_is_a_gap(window: int) -> None:
 
 def test_only_what_was_told_can_be_acknowledged() -> None:
     outbox = outbox_with(BOUNDS, "ann")
-    (receiver,) = outbox.receivers
+    (receiver,) = outbox.queues
     publish(outbox, "b1", 2)
     with pytest.raises(ProtocolError, match="has not been sent"):
         outbox.acknowledge(receiver.number, 3)
@@ -306,9 +318,9 @@ def test_receivers_are_bounded_and_their_numbers_are_never_given_again() -> None
 
 def test_the_later_of_two_connections_has_all_that_is_unacknowledged() -> None:
     outbox = outbox_with(BOUNDS, "ann")
-    (receiver,) = outbox.receivers
+    (receiver,) = outbox.queues
     publish(outbox, "b1", 3)
-    receivers = outbox.receivers
+    receivers = outbox.queues
     assert receivers.connect(receiver, b"one", 10) is None
     push = outbox.next_push(receiver)
     assert push is not None and push.count_max == 3

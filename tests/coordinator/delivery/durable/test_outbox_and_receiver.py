@@ -10,9 +10,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from pubsub_cluster.client.durable import AckTracker
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, OutboxQuotas, Staged
-from pubsub_cluster.coordinator.delivery.durable.receivers import Receiver, StoredReceiver
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue
 from tests.coordinator.delivery.durable.test_outbox import Disk
+from tests.support.outbox_driver import stage
 
 Key = tuple[str, int]
 WINDOW = 3
@@ -25,9 +27,9 @@ class PairMachine(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.disk = Disk()
-        self.disk.receivers[1] = StoredReceiver(1, "ann", "a", 0, 1, 0)
+        self.disk.receivers[1] = StoredQueue(1, "ann", "a", 0, 1, 0)
         self.disk.last_receiver = 1
-        self.on_their_way: list[tuple[Staged, str, int]] = []  # to the disk
+        self.on_their_way: list[tuple[RecordHeader, str, int]] = []  # to the disk
         self.unanswered: list[tuple[str, int]] = []
         self.batches = 0
         self.answered: set[Key] = set()
@@ -39,15 +41,13 @@ class PairMachine(RuleBasedStateMachine):
     # ---- the cluster ---------------------------------------------------------------------------
 
     def start_coordinator(self) -> None:
-        self.outbox = Outbox(OutboxQuotas())
-        rows, records = list(self.disk.receivers.values()), list(self.disk.records.values())
-        self.outbox.restore(rows, records, self.disk.last_receiver)
+        self.outbox = self.disk.restored(OutboxQuotas())
         self.to_receiver: list[Notification] = []
         self.to_cluster: list[int] = []
 
     @property
-    def receiver(self) -> Receiver:
-        (found,) = self.outbox.receivers
+    def receiver(self) -> Queue:
+        (found,) = self.outbox.queues
         return found
 
     @initialize(counts=st.lists(st.integers(1, 3), min_size=1, max_size=4))
@@ -64,7 +64,7 @@ class PairMachine(RuleBasedStateMachine):
             self.commit(fate == "answered")
 
     def send(self, batch_id: str, count: int) -> None:
-        staged = self.outbox.stage("p", batch_id, 7, {"ann": [(idx, 1) for idx in range(count)]}, 1)
+        staged = stage(self.outbox, batch_id, {"ann": count})
         if staged is None:
             self.answer(batch_id, count)
         else:
@@ -85,7 +85,7 @@ class PairMachine(RuleBasedStateMachine):
         if not self.on_their_way:
             return
         staged, batch_id, count = self.on_their_way.pop(0)
-        self.disk.keep(staged, batch_id)
+        self.disk.keep(staged)
         if is_answered:
             self.outbox.committed(staged.number)
             self.answer(batch_id, count)
@@ -120,11 +120,9 @@ class PairMachine(RuleBasedStateMachine):
         push = self.outbox.next_push(self.receiver)
         if push is None:
             return False
-        _, _, batch_id, _, shares, *_ = self.disk.records[push.record]
-        (share,) = shares
-        place = push.sequence - share.first
-        for idx in share.event_idxs[place : place + push.count_max]:
-            sequence = share.first + share.event_idxs.index(idx)
+        batch_id = self.disk.records[push.share.record.number].batch_id
+        for sequence in range(push.sequence, push.sequence + push.count_max):
+            idx = sequence - push.share.first
             self.to_receiver.append(Notification("ann", "p", batch_id, idx, (), (), None, sequence, 0))
         self.outbox.pushed(push, push.count_max)
         return True
@@ -152,7 +150,7 @@ class PairMachine(RuleBasedStateMachine):
         self.listen()
 
     def listen(self) -> None:
-        self.outbox.receivers.connect(self.receiver, b"c", WINDOW)
+        self.outbox.queues.connect(self.receiver, b"c", WINDOW)
         self.receipts.begin(1, self.receiver.acked + 1)
 
     def hear(self) -> None:

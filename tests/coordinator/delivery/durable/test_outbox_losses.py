@@ -13,8 +13,8 @@ import msgspec
 import pytest
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.tenants import qualified
 from tests.support.outbox_driver import OutboxDriver
@@ -32,8 +32,8 @@ DELETE FROM receivers WHERE receiver = 5;
 """
 KILLED_IN_MIGRATION = """
 import os, pathlib, sys
-from pubsub_cluster.coordinator.delivery.durable import outbox_format, outbox_store
-outbox_format.MIGRATION_STEP_SIZE_BYTES = 1
+from pubsub_cluster.coordinator.delivery.durable import outbox_format, outbox_migration, outbox_store
+outbox_migration.MIGRATION_STEP_SIZE_BYTES = 1
 name, calls = sys.argv[2], iter(range(int(sys.argv[3])))
 original = getattr(outbox_format, name)
 setattr(outbox_format, name, lambda *given: os._exit(9) if next(calls, None) is None else original(*given))
@@ -106,8 +106,8 @@ def test_a_lost_record_that_overflows_is_not_counted_again(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("damage", "said"),
     [
-        ("DELETE FROM receivers", "1 of 1 receivers are damaged or missing"),
-        ("UPDATE receivers SET value = replace(value, 'ann', 'anj')", "1 of 1 receivers"),
+        ("DELETE FROM receivers", "1 of 1 queues are damaged or missing"),
+        ("UPDATE receivers SET value = replace(value, 'ann', 'anj')", "1 of 1 queues"),
         ("UPDATE meta SET value = replace(value, '3', '2') WHERE key = 'state'", "state record is damaged"),
     ],
 )
@@ -136,7 +136,7 @@ def test_dropped_never_falls(tmp_path: Path) -> None:
         assert totals(outbox) == [5, 2, 3, 0]
 
 
-@pytest.mark.parametrize("killed_at", [None, ("insert_receiver", "0"), ("insert_records", "2")])
+@pytest.mark.parametrize("killed_at", [None, ("insert_queue", "0"), ("insert_records", "2")])
 def test_format_1_is_migrated_even_after_a_crash(tmp_path: Path, killed_at: tuple[str, str] | None) -> None:
     three_batches_in_format_1(tmp_path)
     if killed_at is not None:

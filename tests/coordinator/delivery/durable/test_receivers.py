@@ -9,26 +9,24 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import orjson
 import pytest
 
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable import outbox_store, sender, service
-from pubsub_cluster.coordinator.delivery.durable.outbox import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.outbox_entries import Body, Entry
+from pubsub_cluster.coordinator.delivery.durable import chunk_cache, intake, outbox_store, service
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
+from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.storage.sqlite_checks import write_state
 from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from tests.support.collaborators import with_only
-
-if TYPE_CHECKING:
-    pass
+from tests.support.outbox_driver import keep
 
 WAIT_S_MAX = 60.0
 BIG = b"x" * 3_000
@@ -48,11 +46,15 @@ class Bench:
         self.service = DurableService(
             self.store,
             bounds,
-            self.delivery.keep,
+            lambda *_: [],
             self.delivery.pushed,
             self._send,
-            lambda identity, frames: self.replies.append((identity, orjson.loads(frames[1]))),
             lambda record, error: self.kept.append((record, error)),
+        )
+        self.receivers = ReceiverHandler(
+            self.service,
+            self.delivery.keep,
+            lambda identity, frames: self.replies.append((identity, orjson.loads(frames[1]))),
         )
 
     def start(self) -> Bench:
@@ -73,7 +75,7 @@ class Bench:
             self.now_s += 0.06
             self.service.tick(self.now_s)
             while self.service.busy:
-                self.service.work()
+                self.service.work(0.0)
             if condition():
                 return
             readable, _, _ = select.select([self.service.wake_fd], [], [], WAIT_S_MAX / 1_000)
@@ -83,7 +85,7 @@ class Bench:
 
     def listen(self, identity: bytes, owner: str = "ann", name: str = "a", window: int = 10) -> int:
         """Listen, wait for the answer, return the receiver's number."""
-        said = self.service.listen(identity, "r", owner, name, window)
+        said = self.receivers.listen(identity, "r", owner, name, window)
         if said is None:
             count = len(self.replies)
             self.until(lambda: len(self.replies) > count)
@@ -91,11 +93,8 @@ class Bench:
         return int(said["number"])
 
     def publish(self, batch_id: str, *prices: int, owners: tuple[str, ...] = ("ann",)) -> int:
-        events = [(idx, b'{"price":%d}' % price) for idx, price in enumerate(prices)]
-        entries = [Entry(place, [7], ["s7"]) for place in range(len(prices))]
-        return self.service.keep(
-            "p", batch_id, hash(prices) % 2**64, Body(events, dict.fromkeys(owners, entries))
-        )
+        events = [b'{"price":%d}' % price for price in prices]
+        return keep(self.service, batch_id, events, owners, hash(prices) % 2**64)
 
     def heard(self, identity: bytes) -> list[tuple[int, int]]:
         """Return (sequence, price) of everything that a connection was sent."""
@@ -118,7 +117,7 @@ def test_what_is_told_is_durable_first_and_leaves_when_it_is_acknowledged(bench:
     number = bench.listen(b"c", window=2)
     record = bench.publish("b1", 10, 11, 12)
     assert record > 0
-    bench.service.work()
+    bench.service.work(0.0)
     assert not bench.kept and not bench.pushes[b"c"], "nothing before the disk has it"
     bench.until(lambda: bool(bench.kept))
     assert bench.kept == [(record, None)] and bench.on_disk() == 1
@@ -127,14 +126,14 @@ def test_what_is_told_is_durable_first_and_leaves_when_it_is_acknowledged(bench:
     (push,) = bench.pushes[b"c"]
     assert (push["owner"], push["durable"], push["publisher"], push["batch_id"]) == ("ann", "a", "p", "b1")
     assert push["events"][0]["ids"] == ["s7"] and push["events"][0]["handles"] == [7]
-    bench.service.acknowledge(number, 1)
+    bench.receivers.acknowledge(number, 1)
     bench.until(lambda: len(bench.heard(b"c")) == 3)
-    bench.service.acknowledge(number, 3)
+    bench.receivers.acknowledge(number, 3)
     bench.until(lambda: bench.on_disk() == 0)
     sent = bench.delivery.counters.of("ann")
     assert (sent.notifications, sent.dropped) == (3, 0) and sent.bytes_sent > 300
     with pytest.raises(ProtocolError):
-        bench.service.acknowledge(number, "3")
+        bench.receivers.acknowledge(number, "3")
 
 
 def test_owners_without_receivers_keep_nothing(bench: Bench) -> None:
@@ -151,14 +150,14 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
     before.publish("b1", 10, 11, owners=("ann", "bob"))
     before.publish("b2", 12)
     before.until(lambda: len(before.kept) == 2)
-    before.service.acknowledge(number, 1)
+    before.receivers.acknowledge(number, 1)
     before.until(lambda: before.service.outbox.settled() is None)
     before.store.close()  # and nothing else: as if it were killed
     after = Bench(tmp_path).start()
     number_of_ann = after.delivery.listeners.number_of("ann")
     assert after.delivery.listeners.is_kept[number_of_ann] and after.delivery.listeners.count == 0
     assert after.publish("b1", 10, 11, owners=("ann", "bob")) == 0, "published again: it is kept already"
-    assert after.service.listen(b"e", "r", "ann", "a", 10) == {
+    assert after.receivers.listen(b"e", "r", "ann", "a", 10) == {
         "last": 3,
         "owner": "ann",
         "durable": "a",
@@ -176,10 +175,10 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
 
 
 def test_one_that_is_away_is_served_from_the_disk(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sender, "OPEN_SIZE_BYTES_MAX", 200)
-    monkeypatch.setattr(sender, "READ_RECORDS_MAX", 3)
+    monkeypatch.setattr(chunk_cache, "CACHE_SIZE_BYTES_MAX", 200)
+    monkeypatch.setattr(chunk_cache, "READ_CHUNKS_MAX", 3)
     number = bench.listen(b"c")
-    bench.service.unlisten(b"c", "ann", "a")
+    bench.receivers.unlisten(b"c", "ann", "a")
     for batch in range(20):
         bench.publish(f"b{batch}", batch)
     bench.until(lambda: len(bench.kept) == 20)
@@ -187,7 +186,7 @@ def test_one_that_is_away_is_served_from_the_disk(bench: Bench, monkeypatch: pyt
     bench.listen(b"d", window=5)
     for told in range(5, 25, 5):
         bench.until(lambda told=told: len(bench.heard(b"d")) == told)
-        bench.service.acknowledge(number, told)
+        bench.receivers.acknowledge(number, told)
     assert bench.heard(b"d") == [(price + 1, price) for price in range(20)]
 
 
@@ -196,12 +195,12 @@ def test_a_slow_receiver_waits_and_loses_nothing_and_one_that_is_gone_is_forgott
     bench.room[b"c"] = False
     bench.publish("b1", 1)
     bench.until(lambda: bool(bench.kept))
-    bench.until(lambda: bench.service.outbox.receivers.connected()[0].is_blocked)
+    bench.until(lambda: bench.service.outbox.queues.connected()[0].is_blocked)
     bench.room[b"c"] = True
     bench.until(lambda: bench.heard(b"c") == [(1, 1)])
     bench.room[b"c"] = None
     bench.publish("b2", 2)
-    bench.until(lambda: not bench.service.outbox.receivers.connected())
+    bench.until(lambda: not bench.service.outbox.queues.connected())
     bench.listen(b"d")
     bench.until(lambda: bench.heard(b"d") == [(1, 1), (2, 2)])
 
@@ -222,7 +221,7 @@ def test_the_later_of_two_takes_over_and_the_earlier_is_told(bench: Bench) -> No
     assert bench.listen(b"d") == number
     assert bench.pushes[b"c"][-1]["ended"] == "taken_over"
     bench.until(lambda: bench.heard(b"d") == [(1, 1), (2, 2)])
-    bench.service.unlisten(b"c", "ann", "a")
+    bench.receivers.unlisten(b"c", "ann", "a")
     bench.publish("b2", 3)
     bench.until(lambda: bench.heard(b"d")[-1] == (3, 3))
     assert len(bench.heard(b"c")) == 2
@@ -232,12 +231,12 @@ def test_a_forgotten_receiver_leaves_nothing_behind(bench: Bench) -> None:
     number = bench.listen(b"c")
     bench.publish("b1", 1)
     bench.until(lambda: bool(bench.kept))
-    assert bench.service.forget(b"o", "r2", "ann", "a") is None
+    assert bench.receivers.forget(b"o", "r2", "ann", "a") is None
     bench.until(lambda: bench.replies[-1][1].get("forgotten") is True)
     assert bench.pushes[b"c"][-1]["ended"] == "forgotten"
     bench.until(lambda: bench.on_disk() == 0)
-    assert bench.service.forget(b"o", "r3", "ann", "a") == {"forgotten": False}
-    bench.service.acknowledge(number, 1)  # on its way meanwhile
+    assert bench.receivers.forget(b"o", "r3", "ann", "a") == {"forgotten": False}
+    bench.receivers.acknowledge(number, 1)  # on its way meanwhile
     assert bench.publish("b2", 1) == 0, "the owner has no receiver any more"
     assert bench.listen(b"c") == number + 1
 
@@ -254,7 +253,7 @@ def test_what_is_acknowledged_leaves_the_disk_bit_by_bit(
     monkeypatch.setattr(outbox_store, "PAGES_PER_SHRINK", 16)
     number, empty = bench.listen(b"c"), pages(bench.store)
     event = b'{"x":"%s"}' % (BIG * 100)
-    bench.service.keep("p", "b1", 0, Body([(0, event)], {"ann": [Entry(0, [7], ["s"])]}))
+    keep(bench.service, "b1", [event])
     bench.until(lambda: len(bench.pushes[b"c"]) == 1)
     assert pages(bench.store) > empty + 70
     sizes: list[int] = []
@@ -263,7 +262,7 @@ def test_what_is_acknowledged_leaves_the_disk_bit_by_bit(
         sizes.append(pages(bench.store))
         return bench.store.free_pages == 0 and bench.on_disk() == 0 and sizes[-1] < empty + 20
 
-    bench.service.acknowledge(number, 1)
+    bench.receivers.acknowledge(number, 1)
     bench.until(is_small)
     assert pages(bench.store, "freelist_count") <= 8 and 3 < len(set(sizes)) < 12
     bench.publish("b2", 5)
@@ -317,18 +316,18 @@ def test_a_full_disk_refuses_publishers_and_loses_nothing_that_was_kept(tmp_path
     while not any(error for _, error in bench.kept):
         sent += 1
         event = b'{"price":%d,"x":"%s"}' % (sent, BIG)
-        bench.service.keep("p", f"b{sent}", 0, Body([(0, event)], {"ann": [Entry(0, [7], ["s"])]}))
+        keep(bench.service, f"b{sent}", [event])
         bench.until(lambda: len(bench.kept) == sent)  # noqa: B023
     good = sum(error is None for _, error in bench.kept)
     (refused,) = [error for _, error in bench.kept if error is not None]
     assert good > 3 and "full" in str(refused)
-    bench.service.acknowledge(number, 1)
+    bench.receivers.acknowledge(number, 1)
     give_back()
     again = bench.publish("again", 77)
     bench.until(lambda: bench.kept[-1] == (again, None))
     for told in range(2, good + 2):
         bench.until(lambda: bench.heard(b"c")[-1][0] == told)  # noqa: B023
-        bench.service.acknowledge(number, told)
+        bench.receivers.acknowledge(number, told)
     assert bench.heard(b"c") == [(idx, idx) for idx in range(1, good + 1)] + [(good + 1, 77)]
     bench.service.close()
 
@@ -360,7 +359,7 @@ def test_a_damaged_record_is_lost_and_the_next_one_comes(tmp_path: Path) -> None
     after.listen(b"c")
     after.until(lambda: len(after.heard(b"c")) == 2)
     assert after.heard(b"c") == [(1, 0), (3, 2)]
-    assert (after.service.status()["dropped"], after.service.status()["damaged_records"]) == (1, 1)
+    assert (after.receivers.status()["dropped"], after.receivers.status()["damaged_records"]) == (1, 1)
     after.service.close()
 
 
@@ -373,7 +372,7 @@ def test_a_disk_that_is_behind_makes_publishers_wait(bench: Bench, monkeypatch: 
         bench.publish("b3", 1)
     bench.until(lambda: len(bench.kept) == 2)
     bench.publish("b3", 1)
-    monkeypatch.setattr(service, "RECORD_SIZE_BYTES_MAX", 10)
+    monkeypatch.setattr(intake, "RECORD_SIZE_BYTES_MAX", 10)
     with pytest.raises(LimitError):
         bench.publish("b4", 1)
 
@@ -382,15 +381,15 @@ def test_a_receiver_that_cannot_be_made_durable_is_refused(tmp_path: Path) -> No
     bench = Bench(tmp_path, OutboxQuotas(receivers_max=1))
     bench.store._file._inode = -2
     bench.start()
-    assert bench.service.listen(b"c", "r", "ann", "a", None) is None
+    assert bench.receivers.listen(b"c", "r", "ann", "a", None) is None
     bench.until(lambda: bool(bench.replies))
     assert bench.replies[0][1]["error"]["code"] == "store_failed"
     bench.store._file.opened()
     bench.listen(b"c")
     with pytest.raises(LimitError):
-        bench.service.listen(b"c", "r", "ann", "b", None)
+        bench.receivers.listen(b"c", "r", "ann", "b", None)
     with pytest.raises(ProtocolError):
-        bench.service.listen(b"c", "r", "ann", "a", 0)
+        bench.receivers.listen(b"c", "r", "ann", "a", 0)
     bench.service.close()
 
 
@@ -415,7 +414,7 @@ def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_wai
 
 
 def test_status_lists_a_receiver_only_once_it_takes_notifications(bench: Bench) -> None:
-    assert bench.service.listen(b"c", "r", "ann", "a", 10) is None
-    assert bench.publish("b1", 10) == 0 and bench.service.status()["count"] == 0
+    assert bench.receivers.listen(b"c", "r", "ann", "a", 10) is None
+    assert bench.publish("b1", 10) == 0 and bench.receivers.status()["count"] == 0
     bench.until(lambda: bool(bench.replies))
-    assert bench.service.status()["count"] == 1 and bench.publish("b2", 11) > 0
+    assert bench.receivers.status()["count"] == 1 and bench.publish("b2", 11) > 0

@@ -1,0 +1,354 @@
+"""Serves the consumers of named queues: waits for notifications, reads them, and settles receipts."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import groupby
+from operator import attrgetter
+from typing import Any
+
+from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, Key, chunks_since
+from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.shares import Record
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.language.errors import BusyError, CallerError, PubSubError, StoreError
+from pubsub_cluster.protocol.blocks import Block, encode_blocks
+from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, DeadLetters, Receive, Settle
+
+INDEXED_PER_TURN = 20_000
+INDEXING_S_MAX = 0.4  # beyond `wait_s`; then the consumer is told to ask again
+WAITERS_MAX = 10_000  # per queue
+CONSUMER_S = 60.0
+RATE_S = 10.0  # the time constant of rates
+REJECTED = "the consumer rejected it"
+
+
+@dataclass(slots=True)
+class Rate:
+    """A total, and its exponentially weighted rate."""
+
+    total: int = 0
+    _recent: float = 0.0
+    _at_s: float = 0.0
+
+    def add(self, count: int, now_s: float) -> None:
+        """Count something."""
+        self.total += count
+        self._recent, self._at_s = self.per_s(now_s) * RATE_S + count, now_s
+
+    def per_s(self, now_s: float) -> float:
+        """Return the rate."""
+        return self._recent * math.exp(min(0.0, self._at_s - now_s) / RATE_S) / RATE_S
+
+
+@dataclass(slots=True)
+class Waiter:
+    """A ``receive`` request; `through` is the last sequence that it must have seen before a digest."""
+
+    identity: bytes
+    request: str
+    options: Receive
+    deadline_s: float
+    through: int
+
+
+@dataclass(slots=True, eq=False)
+class Consumed:
+    """A named queue in use, and its figures since the start."""
+
+    leases: Leases
+    waiters: deque[Waiter] = field(default_factory=deque)
+    seen_s: dict[bytes, float] = field(default_factory=dict)  # by connection, the latest last
+    queued: Rate = field(default_factory=Rate)
+    acknowledged: Rate = field(default_factory=Rate)
+    delivered: int = 0
+    refused: int = 0
+    last_error: dict[str, Any] | None = None
+
+    def consumer_count(self, now_s: float) -> int:
+        """Return how many connections have asked for notifications recently."""
+        while self.seen_s and next(iter(self.seen_s.values())) < now_s - CONSUMER_S:
+            del self.seen_s[next(iter(self.seen_s))]
+        return len(self.seen_s)
+
+    def failed(self, message: str) -> None:
+        """Remember why a delivery failed."""
+        self.last_error = {"at": time.time_ns() // 1_000, "message": message[:ERROR_LENGTH_MAX]}
+
+
+@dataclass(slots=True, eq=False)
+class _Gathering:
+    """A reply whose notifications are being read. `lease` is None for dead letters."""
+
+    consumed: Consumed
+    identity: bytes
+    request: str
+    lease: int | None
+    missing: deque[tuple[Record, int, list[Item]]]
+    blocks: list[Block] = field(default_factory=list)
+    items: list[Item] = field(default_factory=list)
+
+
+class Consumers:
+    """The consumers of all named queues.
+
+    Parameters
+    ----------
+    outbox : Outbox
+    cache : ChunkCache
+    send : callable
+        ``send(identity, frames) -> bool``, see `Dispatcher`.
+    """
+
+    def __init__(
+        self, outbox: Outbox, cache: ChunkCache, send: Callable[[bytes, list[Buffer]], bool]
+    ) -> None:
+        self._outbox, self._cache, self._send = outbox, cache, send
+        self._consumed: dict[Queue, Consumed] = {}
+        self._active: dict[Consumed, None] = {}  # with waiters or leases
+        self._ready: dict[Consumed, None] = {}
+        self._reading: dict[Consumed, None] = {}
+        self._gatherings: list[_Gathering] = []
+
+    @property
+    def busy(self) -> bool:
+        """True when there is work to do at once."""
+        return bool(self._ready)
+
+    def of(self, queue: Queue) -> Consumed:
+        """Return a named queue's state, creating it if needed."""
+        if (found := self._consumed.get(queue)) is None:
+            found = self._consumed[queue] = Consumed(Leases(self._outbox, queue))
+        return found
+
+    def wake(self, queue: Queue) -> None:
+        """Note that a queue may have something for its waiters."""
+        if (consumed := self.of(queue)).waiters:
+            self._ready[consumed] = None
+
+    def remove(self, queue: Queue, error: PubSubError) -> None:
+        """Forget a deleted queue, and fail its waiters."""
+        if (consumed := self._consumed.pop(queue, None)) is not None:
+            self._fail_waiters(consumed, error)
+            self._active.pop(consumed, None)
+
+    # ---- requests ------------------------------------------------------------------------------
+
+    def receive(self, queue: Queue, identity: bytes, request: str, options: Receive, now_s: float) -> None:
+        """Accept a request, which is answered now or later; raises `BusyError`."""
+        consumed = self.of(queue)
+        if len(consumed.waiters) >= WAITERS_MAX:
+            raise BusyError("too many consumers wait for this queue", limit=WAITERS_MAX, retry_after_s=1.0)
+        consumed.seen_s.pop(identity, None)
+        consumed.seen_s[identity] = now_s
+        consumed.consumer_count(now_s)
+        for waiter in consumed.waiters:
+            if waiter.request == request:  # resent, perhaps on a new connection
+                waiter.identity = identity
+                return
+        consumed.waiters.append(Waiter(identity, request, options, now_s + options.wait_s, queue.kept))
+        self._active[consumed] = None
+        self._serve(consumed, now_s)
+
+    def settle(self, queue: Queue, fields: Settle, now_s: float) -> dict[str, int]:
+        """Apply receipts and count them; raise `CallerError`, and change nothing, if one is invalid."""
+        consumed, held = self.of(queue), _read_receipts(queue, fields.receipts)
+        leases, settled = consumed.leases, 0
+        if fields.action == "ack":
+            removed = 0
+            for number, sequence in held:
+                was_leased, was_open = leases.ack(number, sequence, now_s)
+                settled += was_leased
+                removed += was_open
+            consumed.acknowledged.add(removed, now_s)
+        elif fields.action == "extend":
+            settled = leases.extend(held, now_s + fields.lease_s)
+        else:
+            error = (fields.error or REJECTED)[:ERROR_LENGTH_MAX] if fields.action == "nack" else None
+            settled = sum([leases.nack(*one, fields.delay_s, error, now_s) for one in held])
+            if settled and error is not None:
+                consumed.failed(error)
+        self.wake(queue)
+        return {"settled": settled, "late": len(held) - settled}
+
+    def dead_letters(self, queue: Queue, identity: bytes, request: str, options: DeadLetters) -> None:
+        """Answer with a page of dead letters, now or once they are read."""
+        consumed = self.of(queue)
+        self._gather(
+            consumed, identity, request, None, consumed.leases.dead_letters(options.after, options.max)
+        )
+
+    # ---- serving -------------------------------------------------------------------------------
+
+    def work(self, now_s: float) -> None:
+        """Serve the queues that are ready."""
+        ready, self._ready = self._ready, {}
+        for consumed in ready:
+            self._serve(consumed, now_s)
+
+    def tick(self, now_s: float) -> None:
+        """End the leases, delays and waits that are over."""
+        for consumed in list(self._active):
+            self._serve(consumed, now_s)
+            if not (consumed.waiters or consumed.leases.leased_count):
+                del self._active[consumed]
+
+    def on_read(self, found: dict[Key, Block | None], error: StoreError | None, now_s: float) -> None:
+        """Continue what was waiting for the disk."""
+        gatherings, self._gatherings = self._gatherings, []
+        for gathering in gatherings:
+            if error is None:
+                self._continue(gathering, found)
+            else:
+                self._abandon(gathering, error)
+        reading, self._reading = self._reading, {}
+        for consumed in reading:
+            if error is None:
+                self._serve(consumed, now_s)
+            else:
+                self._fail_waiters(consumed, error)
+
+    def _serve(self, consumed: Consumed, now_s: float) -> None:
+        leases, waiters = consumed.leases, consumed.waiters
+        leases.expire(now_s)
+        is_indexing = False
+        while waiters and not is_indexing and leases.queue.defined.suspended is None:
+            waiter = waiters[0]
+            try:
+                is_indexing = not self._index(consumed, waiter, now_s)
+            except StoreError as error:
+                self._fail_waiters(consumed, error)
+                return
+            if not leases.ready_count or (is_indexing and _lacks_digest_parts(leases, waiter)):
+                break
+            number, items = leases.lease(waiter.options.max, now_s, waiter.options.lease_s)
+            if items:
+                waiters.popleft()
+                self._gather(consumed, waiter.identity, waiter.request, number, items)
+        end_s = now_s - is_indexing * INDEXING_S_MAX
+        if any(waiter.deadline_s <= end_s for waiter in waiters):
+            consumed.waiters = deque(waiter for waiter in waiters if waiter.deadline_s > end_s)
+            for waiter in waiters:
+                if waiter.deadline_s <= end_s:
+                    empty = _Gathering(consumed, waiter.identity, waiter.request, 0, deque())
+                    self._answer(empty, more=is_indexing)
+
+    def _index(self, consumed: Consumed, waiter: Waiter, now_s: float) -> bool:
+        """Index what a waiter needs; return False if that continues later."""
+        leases, count = consumed.leases, waiter.options.max
+        is_digest, left = leases.queue.defined.settings.digest_s > 0, INDEXED_PER_TURN
+        leases.wake(count, now_s)
+        while (is_digest or leases.ready_count < count) and (found := leases.unindexed()) is not None:
+            if left <= 0:
+                self._ready[consumed] = None
+                return False
+            share, sequence, count_max = found
+            chunk, rows = share.run(sequence, min(count_max, left))
+            block = self._cache.get(share.record, chunk)
+            if block is None:
+                self._cache.request(chunks_since(leases.queue, sequence))
+                self._reading[consumed] = None
+                return False
+            leases.index(share, sequence, [block.rows[row].owner for row in rows], now_s)
+            left -= len(rows)
+        return True
+
+    def _gather(
+        self, consumed: Consumed, identity: bytes, request: str, lease: int | None, items: list[Item]
+    ) -> None:
+        ordered = sorted(items, key=attrgetter("sequence"))
+        runs = groupby(ordered, attrgetter("share.record", "chunk"))
+        missing = deque((record, chunk, list(run)) for (record, chunk), run in runs)
+        self._continue(_Gathering(consumed, identity, request, lease, missing), {})
+
+    def _continue(self, gathering: _Gathering, found: dict[Key, Block | None]) -> None:
+        missing, leases = gathering.missing, gathering.consumed.leases
+        while missing:
+            record, chunk, items = missing[0]
+            block = self._cache.get(record, chunk) or found.get((record.number, chunk))
+            if block is None and (record.number, chunk) not in found:
+                try:
+                    self._cache.request((record, chunk) for record, chunk, _ in missing)
+                    self._gatherings.append(gathering)
+                except StoreError as error:
+                    self._abandon(gathering, error)
+                return
+            missing.popleft()
+            if block is None:  # settled meanwhile, or damaged and dropped
+                self._release(gathering, items)
+                continue
+            rows = [block.rows[item.row] for item in items]
+            gathering.blocks.append(block.with_rows(rows, leases.queue.defined.settings.include))
+            gathering.items += items
+        if self._answer(gathering, more=not gathering.items):
+            gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0
+        else:
+            gathering.consumed.seen_s.pop(gathering.identity, None)
+            self._release(gathering, gathering.items)
+
+    def _answer(self, gathering: _Gathering, more: bool) -> bool:
+        items, definition = gathering.items, gathering.consumed.leases.queue.defined
+        sequences = [item.sequence for item in items]
+        fields = {"sequences": sequences, "attempts": [item.attempt for item in items]}
+        others: dict[str, Any] = {"include": definition.settings.include}
+        if gathering.lease is None:
+            others["errors"] = [(item.share.errors or {}).get(item.sequence) for item in items]
+        else:
+            prefix = f"{definition.token}-{gathering.lease:x}-"
+            others["receipts"] = [f"{prefix}{sequence}" for sequence in sequences]
+            others |= {"digests": definition.settings.digest_s > 0, "more": more}
+        reply = Reply(fields | others, [encode_blocks(gathering.blocks)])
+        return self._offer(gathering.identity, reply.frames(gathering.request))
+
+    def _abandon(self, gathering: _Gathering, error: StoreError) -> None:
+        self._release(gathering, gathering.items + [item for *_, run in gathering.missing for item in run])
+        self._offer(gathering.identity, Reply({}, error=error).frames(gathering.request))
+
+    def _release(self, gathering: _Gathering, items: list[Item]) -> None:
+        """Hand back notifications that have not reached their consumer."""
+        if gathering.lease is not None:
+            now_s = time.monotonic()
+            for item in items:
+                gathering.consumed.leases.nack(gathering.lease, item.sequence, 0.0, None, now_s)
+
+    def _fail_waiters(self, consumed: Consumed, error: PubSubError) -> None:
+        while consumed.waiters:
+            waiter = consumed.waiters.popleft()
+            self._offer(waiter.identity, Reply({}, error=error).frames(waiter.request))
+
+    def _offer(self, identity: bytes, frames: list[Buffer]) -> bool:
+        try:
+            return self._send(identity, frames)
+        except ConnectionError:
+            return False
+
+
+def _lacks_digest_parts(leases: Leases, waiter: Waiter) -> bool:
+    """Return whether notifications that belong in a waiter's digests may not be indexed yet."""
+    is_behind = leases.indexed <= waiter.through or leases.is_replaying
+    return is_behind and leases.queue.defined.settings.digest_s > 0
+
+
+def _read_receipts(queue: Queue, receipts: list[str]) -> list[tuple[int, int]]:
+    """Return the lease and the sequence of each receipt."""
+    token, held = queue.defined.token, []
+    for receipt in receipts:
+        try:
+            own, number, sequence = receipt.split("-")
+            held.append((int(number, 16), int(sequence)))
+        except ValueError:
+            own = ""
+        if own != token:
+            raise CallerError(
+                f"this is not a receipt of the queue `{queue.name}`",
+                seen=receipt,
+                remedy="Pass each item's `receipt` unchanged. None of these receipts was applied.",
+            )
+    return held

@@ -1,0 +1,68 @@
+"""Describes named queues for ``queue get``, ``queue list`` and ``status``. No secret appears here."""
+
+from __future__ import annotations
+
+import heapq
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+
+SHOWN_MAX = 100
+
+
+def describe(
+    durable: DurableService, queue: Queue, now_s: float, with_owners: bool = False
+) -> dict[str, Any]:
+    """Return a queue's settings and figures."""
+    consumed, settings = durable.consumers.of(queue), msgspec.structs.asdict(queue.defined.settings)
+    if (webhook := settings["webhook"]) is not None:
+        settings["webhook"] = msgspec.structs.asdict(webhook) | {"headers": sorted(webhook.headers)}
+    if not with_owners:
+        owners = settings.pop("owners")
+        settings["owner_count"] = None if owners is None else len(owners)
+    return {
+        "tenant": queue.tenant,
+        "name": queue.name,
+        **settings,
+        "suspended": queue.defined.suspended,
+        "backlog": queue.waiting_count - queue.dead_count,
+        "leased": consumed.leases.leased_count,
+        "dead_letters": queue.dead_count,
+        "size_bytes": queue.size_bytes,
+        "oldest_age_s": _oldest_age_s(durable, queue, now_s),
+        "consumers": consumed.consumer_count(now_s),
+        "dropped": queue.dropped,
+        "queued": consumed.queued.total,
+        "delivered": consumed.delivered,
+        "acknowledged": consumed.acknowledged.total,
+        "failed": consumed.leases.failed_count,
+        "refused": consumed.refused,
+        "queued_per_s": round(consumed.queued.per_s(now_s), 2),
+        "acknowledged_per_s": round(consumed.acknowledged.per_s(now_s), 2),
+        "last_error": consumed.last_error,
+    }
+
+
+def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> dict[str, Any]:
+    """Return the totals of one tenant's named queues or of all, and the largest of them."""
+    chosen = durable.outbox.queues if tenant is None else durable.outbox.queues.of_tenant(tenant)
+    queues = [one for one in chosen if one.is_open and one.definition is not None]
+    ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in queues if one.waiting_count > one.dead_count]
+    largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspended), one.waiting_count))
+    return {
+        "count": len(queues),
+        "backlog": sum(one.waiting_count - one.dead_count for one in queues),
+        "dead_letters": sum(one.dead_count for one in queues),
+        "dropped": sum(one.dropped for one in queues),
+        "refused": durable.refused.total() if tenant is None else durable.refused[tenant],
+        "oldest_age_s": max(ages, default=None),
+        "queues": [describe(durable, one, now_s) for one in largest],
+    }
+
+
+def _oldest_age_s(durable: DurableService, queue: Queue, now_s: float) -> float | None:
+    queued_s = durable.consumers.of(queue).leases.oldest_s()
+    return None if queued_s is None else round(max(0.0, now_s - queued_s), 3)

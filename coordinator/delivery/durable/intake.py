@@ -1,0 +1,211 @@
+"""Turns a publication's matches into a record: finds the queues of each owner, and builds the chunks."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
+from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
+from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.language.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+RECORD_SIZE_BYTES_MAX = 64 << 20
+CHUNK_SIZE_BYTES = 16 << 10  # what reading one notification costs, and what a dead letter keeps on the disk
+MATCH_SIZE_BYTES = 32
+_UNKNOWN, _NO_QUEUE = -1, 0
+_MIX = np.uint64(0x9E3779B97F4A7C15)
+RuleTexts = Callable[[CatalogueReader, I4], Sequence[tuple[bytes | None, bytes | None]]]
+"""Returns the metadata and the expression of catalogue rows."""
+
+
+class Matched(NamedTuple):
+    """A matched publication.
+
+    Attributes
+    ----------
+    publisher : str
+        Qualified.
+    fingerprint : int
+        Of the batch's content. Other content under a used batch id is a new publication.
+    owner_count : int
+        Of the catalogue.
+    events_json : callable
+        Returns the JSON of events by their indices.
+    """
+
+    publisher: str
+    batch_id: str
+    fingerprint: int
+    matched_at: int
+    matches: Merged
+    catalogue: CatalogueReader
+    owner_count: int
+    events_json: Callable[[list[int]], list[bytes]]
+
+
+class Routed(NamedTuple):
+    """The notifications of a publication that some queue takes, and each queue's part."""
+
+    blocks: list[Block]
+    shares: list[StoredShare]
+
+
+class QueueIntake:
+    """Routes matches to queues. Owners that are selected by the same queues have the same *route*."""
+
+    def __init__(self, queues: Queues, rule_texts: RuleTexts) -> None:
+        self._queues, self._rule_texts = queues, rule_texts
+        self._route_of_owner = np.zeros(0, np.int32)  # filled lazily; valid for one epoch and revision
+        self._routes: list[tuple[Queue, ...]] = []
+        self._route_numbers: dict[tuple[Queue, ...], int] = {}
+        self._catalogue: Callable[[], CatalogueReader | None] = lambda: None
+        self._revision = -1
+
+    def route(self, matched: Matched) -> Routed | None:
+        """Return what is to be stored, if anything; raises `LimitError` if it is too much."""
+        matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
+        queue_count = len(self._queues.of_tenant(tenant))
+        if not (queue_count and len(matches.rows)):
+            return None
+        of_all = [queue for queue in self._queues.taking_all(tenant) if queue.is_open]
+        owner = catalogue.columns.owner.take(matches.rows)
+        route = self._route(owner, matched) if queue_count > len(of_all) else None
+        chosen = np.arange(len(owner)) if of_all or route is None else np.flatnonzero(route)
+        if not len(chosen):
+            return None
+        event = np.searchsorted(matches.offsets, chosen, side="right") - 1
+        key = (event << 32) + owner[chosen]
+        order = np.argsort(key, kind="stable")  # so that handles stay ascending
+        chosen, first = chosen[order], _starts(key[order])
+        event, offsets, rows = event[first], np.append(first, len(chosen)), matches.rows[chosen]
+        check_record_size(int(catalogue.id_sizes(rows).sum()) + 2 * len(rows))  # a cheap lower bound
+
+        starts = _starts(event)
+        indices, counts = event[starts].tolist(), np.diff(starts, append=len(event))
+        texts = matched.events_json(indices)
+        event_bytes = np.fromiter(map(len, texts), np.int64, len(texts))
+        row_bytes = MATCH_SIZE_BYTES * np.diff(offsets)
+        totals = event_bytes + np.add.reduceat(row_bytes, starts)
+        hashes = (event.astype(np.uint64) + _MIX) * np.add.reduceat(matches.handles[chosen] * _MIX, first)
+        size_bytes, digest = int(totals.sum()), int(hashes.sum())
+        shares = [StoredShare(queue.number, len(event), size_bytes, None, digest) for queue in of_all]
+        if route is not None:
+            sizes = np.repeat(event_bytes, counts) + row_bytes
+            shares += self._selected(route[chosen[first]], sizes, hashes, size_bytes)
+        if not shares:
+            return None
+
+        skip_bytes = len(prefix_of(tenant))
+        names = owner_names(catalogue, owner[chosen[first]], skip_bytes)
+        built = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
+        origin = unqualified(matched.publisher), matched.batch_id, matched.matched_at
+        cuts = [*_starts((np.cumsum(totals) - totals) // CHUNK_SIZE_BYTES).tolist(), len(texts)]
+        bounds = [*starts.tolist(), len(event)]
+        blocks = [
+            Block(*origin, dict(zip(indices[a:b], texts[a:b], strict=True)), built[bounds[a] : bounds[b]])
+            for a, b in pairwise(cuts)
+        ]
+        self._include(blocks, shares, catalogue, rows)
+        return Routed(blocks, shares)
+
+    def _route(self, owner: I4, matched: Matched) -> I4:
+        catalogue, queues = matched.catalogue, self._queues
+        is_stale = catalogue is not self._catalogue() or self._revision != queues.revision
+        if is_stale or len(self._route_of_owner) < matched.owner_count:
+            # Over-allocate, so that each new owner does not reset the cache.
+            self._route_of_owner = np.full(2 * matched.owner_count, _UNKNOWN, np.int32)
+            self._catalogue, self._revision = weakref.ref(catalogue), queues.revision
+            self._routes, self._route_numbers = [()], {(): _NO_QUEUE}
+        route: I4 = self._route_of_owner.take(owner)
+        if route.min() == _UNKNOWN:
+            unknown = np.unique(owner[route == _UNKNOWN])
+            taking = map(queues.taking, owner_names(catalogue, unknown))
+            self._route_of_owner[unknown] = list(map(self._number_of, taking))
+            route = self._route_of_owner.take(owner)
+        return route
+
+    def _number_of(self, queues: tuple[Queue, ...]) -> int:
+        number = self._route_numbers.setdefault(queues, len(self._routes))
+        if number == len(self._routes):
+            self._routes.append(queues)
+        return number
+
+    def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
+        """Return the shares of the queues that select owners, given each notification's route."""
+        order = np.argsort(route, kind="stable")
+        starts = _starts(route[order])
+        places = order.astype(np.uint32).tobytes()
+        by_queue: dict[Queue, list[tuple[bytes, int, int]]] = {}
+        for number, (start, stop), size_bytes, digest in zip(
+            route[order[starts]].tolist(),
+            pairwise([*(4 * starts).tolist(), len(places)]),
+            np.add.reduceat(sizes[order], starts).tolist(),
+            np.add.reduceat(hashes[order], starts).tolist(),
+            strict=True,
+        ):
+            for queue in self._routes[number]:
+                by_queue.setdefault(queue, []).append((places[start:stop], size_bytes, digest))
+        shares = []
+        for queue, parts in by_queue.items():
+            own, size_bytes, digest = parts[0]
+            if len(parts) > 1:
+                own = np.sort(np.frombuffer(b"".join([part[0] for part in parts]), np.uint32)).tobytes()
+                size_bytes, digest = sum(part[1] for part in parts), sum(part[2] for part in parts) % 2**64
+            if queue.is_open:
+                shares.append(
+                    StoredShare(queue.number, len(own) // 4, min(size_bytes, size_bytes_max), own, digest)
+                )
+        return shares
+
+    def _include(
+        self, blocks: list[Block], shares: list[StoredShare], catalogue: CatalogueReader, rows: I4
+    ) -> None:
+        """Add the metadata and expressions that the queues of these shares include."""
+        if not self._queues.named_count:
+            return
+        definitions = [self._queues[share.queue].definition for share in shares]
+        wanted = {name for one in definitions if one is not None for name in one.settings.include}
+        if not wanted:
+            return
+        texts, size_bytes = iter(self._rule_texts(catalogue, rows)), 0
+        for block in blocks:
+            found = dict(zip([name for row in block.rows for name in row.ids], texts, strict=False))
+            for at, field in enumerate(("metadata", "expr")):
+                if field in wanted:
+                    own = {name: text for name, pair in found.items() if (text := pair[at]) is not None}
+                    setattr(block, field, own)
+                    size_bytes += sum(map(len, own.values()))
+        check_record_size(size_bytes)
+        row_count = sum(len(block.rows) for block in blocks)
+        for share, definition in zip(shares, definitions, strict=True):
+            if definition is not None and definition.settings.include:
+                share.size_bytes += size_bytes * share.count // row_count
+
+
+def _starts(values: np.ndarray) -> I8:
+    """Return where each run of equal values starts."""
+    is_first = np.ones(len(values), np.bool_)
+    np.not_equal(values[1:], values[:-1], out=is_first[1:])
+    return np.flatnonzero(is_first)
+
+
+def check_record_size(size_bytes: int) -> None:
+    """Raise `LimitError` if a record of at least this size cannot be stored."""
+    if size_bytes > RECORD_SIZE_BYTES_MAX:
+        raise LimitError(
+            "the batch's durable notifications exceed the size limit",
+            seen=size_bytes,
+            limit=RECORD_SIZE_BYTES_MAX,
+            remedy="Publish fewer events at a time.",
+            limit_name="RECORD_SIZE_BYTES_MAX",
+        )

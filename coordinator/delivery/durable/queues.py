@@ -1,0 +1,271 @@
+"""Queues, and the registry that finds them.
+
+A *named queue* has a `Definition` and leases notifications to any number of consumers (`leases`). A *durable
+receiver* is the special case for one owner and one connection: it is pushed its notifications (`sender`),
+acknowledges them cumulatively, and drops the oldest when it is full.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+import msgspec
+
+from pubsub_cluster.coordinator.delivery.durable.shares import ShareLog
+from pubsub_cluster.language.tenants import prefix_of, tenant_of
+from pubsub_cluster.protocol.queues import QueueSettings
+
+_Key = TypeVar("_Key")
+
+
+class Definition(msgspec.Struct, frozen=True):
+    """What is stored of a named queue besides its progress.
+
+    Attributes
+    ----------
+    token : str
+        Random; keeps the receipts of an earlier queue from settling this one's notifications.
+    secret, previous_secret : str or None
+        Of the webhook. The previous one is valid until `previous_until`, in seconds since the epoch.
+    suspended : str or None
+        Why the webhook gets no requests.
+    """
+
+    number: int
+    tenant: str
+    token: str
+    settings: QueueSettings
+    secret: str | None = None
+    previous_secret: str | None = None
+    previous_until: float = 0.0
+    suspended: str | None = None
+
+    def __repr__(self) -> str:
+        return f"Definition({self.number})"  # it has secrets
+
+
+@dataclass(slots=True, eq=False)
+class Queue:
+    """A named queue or a durable receiver.
+
+    Attributes
+    ----------
+    number : int
+        Never reused.
+    owner : str
+        Of a receiver, qualified; empty for a named queue.
+    acked : int
+        The last sequence that a receiver has acknowledged.
+    head, kept, next : int
+        No sequence below `head` is held; the last committed one; the next to assign.
+    waiting_count, size_bytes : int
+        Committed notifications that are not settled, including `dead_count` dead letters.
+    is_open : bool
+        Whether the queue is stored and takes notifications.
+    identity : bytes or None
+        A receiver's connection. `window` limits its unacknowledged notifications, `pushed` is the next
+        sequence to send, and `is_blocked` signals backpressure.
+    """
+
+    number: int
+    owner: str
+    name: str
+    definition: Definition | None = None
+    acked: int = 0
+    head: int = 1
+    kept: int = 0
+    next: int = 1
+    dropped: int = 0
+    waiting_count: int = 0
+    dead_count: int = 0
+    size_bytes: int = 0
+    shares: ShareLog = field(default_factory=ShareLog)
+    is_open: bool = False
+    identity: bytes | None = None
+    window: int = 0
+    pushed: int = 1
+    is_blocked: bool = False
+
+    @property
+    def tenant(self) -> str:
+        """Its tenant."""
+        return tenant_of(self.owner) if self.definition is None else self.definition.tenant
+
+    @property
+    def defined(self) -> Definition:
+        """The definition of a named queue."""
+        assert self.definition is not None
+        return self.definition
+
+    @property
+    def refuses(self) -> bool:
+        """Whether it refuses publications when it is full, instead of dropping notifications."""
+        return self.definition is not None and self.definition.settings.on_full == "refuse"
+
+    @property
+    def held_count(self) -> int:
+        """Unsettled notifications, including those that are being written."""
+        return self.waiting_count + self.next - 1 - self.kept
+
+
+class Queues:
+    """All queues: by number, by name, by the owners they take, and by connection.
+
+    Attributes
+    ----------
+    revision : int
+        Changes whenever `taking` may give another answer.
+    named_count : int
+    """
+
+    def __init__(self) -> None:
+        self._by_number: dict[int, Queue] = {}
+        self._by_name: dict[tuple[str, str, str], Queue] = {}
+        self._by_tenant: dict[str, dict[Queue, None]] = {}
+        self._named_counts: Counter[str] = Counter()
+        self._by_owner: dict[str, dict[Queue, None]] = {}
+        self._by_prefix: dict[tuple[str, str], dict[Queue, None]] = {}  # by tenant and qualified prefix
+        self._prefix_lengths: set[int] = set()
+        self._of_all: dict[str, dict[Queue, None]] = {}
+        self._by_identity: dict[bytes, dict[Queue, None]] = {}
+        self.revision = self.named_count = 0
+
+    def __len__(self) -> int:
+        return len(self._by_number)
+
+    def __iter__(self) -> Iterator[Queue]:
+        """Yield the queues in creation order."""
+        return iter(self._by_number.values())
+
+    def __contains__(self, queue: Queue) -> bool:
+        """Return whether a queue still exists."""
+        return queue.number in self._by_number
+
+    def __getitem__(self, number: int) -> Queue:
+        """Return a queue that exists."""
+        return self._by_number[number]
+
+    def get(self, number: int) -> Queue | None:
+        """Return the queue of a number."""
+        return self._by_number.get(number)
+
+    def find(self, owner: str, name: str) -> Queue | None:
+        """Return a receiver, open or not yet."""
+        return self._by_name.get((tenant_of(owner), owner, name))
+
+    def named(self, tenant: str, name: str) -> Queue | None:
+        """Return a named queue, open or not yet."""
+        return self._by_name.get((tenant, "", name))
+
+    def has_receivers(self, owner: str) -> bool:
+        """Return whether an owner has durable receivers."""
+        return any(one.definition is None for one in self._by_owner.get(owner, ()))
+
+    def of_tenant(self, tenant: str) -> Collection[Queue]:
+        """Return a tenant's queues in creation order."""
+        return self._by_tenant.get(tenant, ())
+
+    def named_count_of(self, tenant: str) -> int:
+        """Return how many of a tenant's queues are named ones."""
+        return self._named_counts[tenant]
+
+    def by_tenant(self) -> Collection[Collection[Queue]]:
+        """Return the queues of each tenant that has any."""
+        return self._by_tenant.values()
+
+    def taking_all(self, tenant: str) -> Collection[Queue]:
+        """Return the queues that take every owner of a tenant."""
+        return self._of_all.get(tenant, ())
+
+    def taking(self, owner: str) -> tuple[Queue, ...]:
+        """Return the queues that select a qualified owner by its name or a prefix."""
+        found = tuple(self._by_owner.get(owner, ()))
+        if self._prefix_lengths:
+            tenant = tenant_of(owner)
+            for length in self._prefix_lengths:
+                if length <= len(owner):
+                    found += tuple(self._by_prefix.get((tenant, owner[:length]), ()))
+        return found
+
+    def connected(self) -> list[Queue]:
+        """Return the receivers that have a connection."""
+        return [receiver for attached in self._by_identity.values() for receiver in attached]
+
+    def enter(self, queue: Queue) -> None:
+        """Add a queue of a new number and a new name."""
+        self._by_number[queue.number] = queue
+        self._by_name[queue.tenant, queue.owner, queue.name] = queue
+        _add(self._by_tenant, queue.tenant, queue)
+        self._count_named(queue, 1)
+        self._select(queue, on=True)
+
+    def remove(self, queue: Queue) -> None:
+        """Take a queue out."""
+        self.disconnect(queue, queue.identity)
+        del self._by_number[queue.number], self._by_name[queue.tenant, queue.owner, queue.name]
+        _discard(self._by_tenant, queue.tenant, queue)
+        self._count_named(queue, -1)
+        self._select(queue, on=False)
+
+    def redefine(self, queue: Queue, definition: Definition) -> None:
+        """Replace a named queue's definition."""
+        self._select(queue, on=False)
+        queue.definition = definition
+        self._select(queue, on=True)
+
+    def _count_named(self, queue: Queue, change: int) -> None:
+        if queue.definition is not None:
+            self.named_count += change
+            self._named_counts[queue.tenant] += change
+
+    def _select(self, queue: Queue, on: bool) -> None:
+        self.revision += 1
+        change = _add if on else _discard
+        if queue.definition is None:
+            change(self._by_owner, queue.owner, queue)
+            return
+        settings, prefix = queue.definition.settings, prefix_of(queue.tenant)
+        if settings.owners is not None:
+            for owner in set(settings.owners):
+                change(self._by_owner, prefix + owner, queue)
+        elif settings.owner_prefix:
+            change(self._by_prefix, (queue.tenant, prefix + settings.owner_prefix), queue)
+            self._prefix_lengths.add(len(prefix + settings.owner_prefix))  # a stale one is harmless
+        else:
+            change(self._of_all, queue.tenant, queue)
+
+    def connect(self, receiver: Queue, identity: bytes, window: int) -> bytes | None:
+        """Attach a connection to a receiver and rewind to its first unacknowledged notification.
+
+        Returns the connection it replaces, if any.
+        """
+        before = receiver.identity
+        self.disconnect(receiver, before)
+        receiver.identity, receiver.window = identity, window
+        receiver.pushed, receiver.is_blocked = receiver.head, False
+        _add(self._by_identity, identity, receiver)
+        return None if before == identity else before
+
+    def disconnect(self, receiver: Queue, identity: bytes | None) -> None:
+        """Detach a connection from a receiver; idempotent."""
+        if identity is not None and receiver.identity == identity:
+            receiver.identity = None
+            _discard(self._by_identity, identity, receiver)
+
+    def gone(self, identity: bytes) -> None:
+        """Detach a closed connection from all its receivers."""
+        for receiver in list(self._by_identity.get(identity, ())):
+            self.disconnect(receiver, identity)
+
+
+def _add(index: dict[_Key, dict[Queue, None]], key: _Key, queue: Queue) -> None:
+    index.setdefault(key, {})[queue] = None
+
+
+def _discard(index: dict[_Key, dict[Queue, None]], key: _Key, queue: Queue) -> None:
+    del index[key][queue]
+    if not index[key]:
+        del index[key]

@@ -1,0 +1,167 @@
+"""Stored publications, and each queue's part of them."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from operator import attrgetter
+
+import numpy as np
+
+from pubsub_cluster.language.arrays import I8
+
+DEAD = 0x8000
+"""Flag in `Share.states` beside the number of attempts."""
+SETTLED = 0xFFFF
+_last = attrgetter("last")
+
+
+@dataclass(slots=True, eq=False)
+class Record:
+    """The stored notifications of one publication, in chunks that are read and deleted separately.
+
+    Attributes
+    ----------
+    number : int
+        Ascending.
+    chunk_ends : sequence of int
+        Rows up to the end of each chunk.
+    chunk_sizes : list of int
+        Bytes; 0 for a deleted chunk.
+    queued_s : float
+        On the monotonic clock.
+    shares : dict of int to Share
+        The open ones, by queue number.
+    trim_at : int
+        Unsettled notifications at which to look for chunks that are no longer needed.
+    """
+
+    number: int
+    chunk_ends: Sequence[int]
+    chunk_sizes: list[int]
+    queued_s: float = 0.0
+    is_committed: bool = False
+    shares: dict[int, Share] = field(default_factory=dict)
+    trim_at: int = 0
+
+    def __post_init__(self) -> None:
+        self.trim_at = self.chunk_ends[-1] // 4 if len(self.chunk_ends) > 1 else 0
+
+
+@dataclass(slots=True, eq=False)
+class Share:
+    """One queue's part of a record: the sequences ``first`` to ``last``.
+
+    Attributes
+    ----------
+    places : bytes or None
+        The row of each notification in the record, as ascending uint32; None for all rows.
+    open_count : int
+        Unsettled notifications, including `dead_count` dead letters. At 0 the share is closed.
+    states : array of uint16, or None
+        For each notification, `SETTLED` or its attempts; None before the first lease. It is meaningless for
+        sequences below the queue's head.
+    errors : dict of int to str, or None
+        Of dead letters, by sequence.
+    """
+
+    record: Record
+    first: int
+    last: int
+    size_bytes: int
+    places: bytes | None
+    open_count: int
+    dead_count: int = 0
+    states: array[int] | None = None
+    errors: dict[int, str] | None = None
+
+    def own_states(self) -> array[int]:
+        """Return `states`, creating it if needed."""
+        if self.states is None:
+            self.states = array("H", bytes(2 * (self.last - self.first + 1)))
+        return self.states
+
+    def locate(self, sequence: int) -> tuple[int, int]:
+        """Return a notification's chunk, and its row there."""
+        place, ends = sequence - self.first, self.record.chunk_ends
+        if self.places is not None:
+            place = memoryview(self.places).cast("I")[place]
+        chunk = bisect_right(ends, place)
+        return chunk, place - ends[chunk - 1] if chunk else place
+
+    def run(self, sequence: int, count_max: int) -> tuple[int, Sequence[int]]:
+        """Return a notification's chunk, and the rows there of it and its successors."""
+        offset, ends = sequence - self.first, self.record.chunk_ends
+        places: Sequence[int] = range(ends[-1]) if self.places is None else memoryview(self.places).cast("I")
+        chunk = bisect_right(ends, places[offset])
+        stop = min(bisect_left(places, ends[chunk], offset), offset + count_max)
+        start = ends[chunk - 1] if chunk else 0
+        return chunk, [place - start for place in places[offset:stop]]
+
+    def dead(self, head: int) -> I8:
+        """Return the sequences of the dead letters from `head` on."""
+        states = np.frombuffer(self.own_states(), np.uint16)
+        found = np.flatnonzero((states >= DEAD) & (states != SETTLED)) + self.first
+        return found[found >= head]
+
+    def needed_chunks(self, head: int) -> set[int]:
+        """Return the chunks that hold unsettled notifications."""
+        offsets = np.arange(max(0, head - self.first), self.last - self.first + 1)
+        if self.states is not None:
+            offsets = offsets[np.frombuffer(self.states, np.uint16)[offsets] != SETTLED]
+        places = offsets if self.places is None else np.frombuffer(self.places, np.uint32)[offsets]
+        return set(np.searchsorted(self.record.chunk_ends, places, side="right").tolist())
+
+
+class ShareLog:
+    """A queue's open shares in sequence order. Closed ones are removed in bulk, for amortised O(1)."""
+
+    __slots__ = ("_count", "_front", "_shares")
+
+    def __init__(self) -> None:
+        self._shares: list[Share] = []
+        self._front = self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Share]:
+        return self.since(0)
+
+    @property
+    def oldest(self) -> Share:
+        """The first share; the log must not be empty."""
+        return self._shares[self._front]
+
+    def since(self, sequence: int) -> Iterator[Share]:
+        """Yield the shares that end at `sequence` or later. Shares may be closed meanwhile."""
+        shares = self._shares
+        at = bisect_left(shares, sequence, self._front, key=_last)
+        while at < len(shares):
+            if shares[at].open_count:
+                yield shares[at]
+            at += 1
+
+    def find(self, sequence: int) -> Share | None:
+        """Return the open share that has a sequence."""
+        at = bisect_left(self._shares, sequence, self._front, key=_last)
+        share = self._shares[at] if at < len(self._shares) else None
+        return share if share is not None and share.open_count and share.first <= sequence else None
+
+    def append(self, share: Share) -> None:
+        """Add a share, which must follow all others."""
+        self._shares.append(share)
+        self._count += 1
+
+    def one_closed(self) -> None:
+        """Take note that a share has been closed."""
+        shares = self._shares
+        self._count -= 1
+        while len(shares) > self._front and not shares[-1].open_count:  # its sequences may be used again
+            shares.pop()
+        while self._front < len(shares) and not shares[self._front].open_count:
+            self._front += 1
+        if len(shares) > 2 * self._count:
+            self._shares, self._front = [one for one in shares if one.open_count], 0

@@ -1,0 +1,98 @@
+"""The values that the outbox stores. New fields go at the end, with a default."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+
+class StoredQueue(NamedTuple):
+    """A queue's progress; see `Queue`.
+
+    Attributes
+    ----------
+    last : int
+        The last committed sequence when the row was written. It keeps sequences that were sent from being
+        used again.
+    waiting : int or None
+        Unsettled notifications up to `last`, which shows a loss; None if all from `head` on are.
+    """
+
+    number: int
+    owner: str
+    name: str
+    acked: int
+    head: int
+    dropped: int
+    last: int = 0
+    waiting: int | None = None
+
+
+class StoredShare(msgspec.Struct, array_like=True, gc=False):
+    """One queue's part of a record; see `Share`.
+
+    Attributes
+    ----------
+    digest : int
+        Of its events and handles, to recognise a retried publication.
+    first : int
+        Assigned by `Outbox.stage`.
+    """
+
+    queue: int
+    count: int
+    size_bytes: int
+    places: bytes | None
+    digest: int = 0
+    first: int = 0
+
+
+class RecordHeader(NamedTuple):
+    """What a start needs to know of a stored record.
+
+    Attributes
+    ----------
+    fingerprint : int or None
+        Of the batch's content; None if an earlier release stored the record.
+    chunk_ends, chunk_sizes : list of int
+        See `Record`.
+    stored_at : float
+        Seconds since the epoch.
+    body_crc : int
+        Of the first chunk, which is in the same row.
+    """
+
+    number: int
+    publisher: str
+    batch_id: str
+    fingerprint: int | None
+    shares: list[StoredShare]
+    chunk_ends: list[int]
+    chunk_sizes: list[int]
+    stored_at: float = 0.0
+    body_crc: int = 0
+
+
+class Progress(NamedTuple):
+    """The attempts, dead letters and acknowledgements of a share that its queue's head has not passed.
+
+    Attributes
+    ----------
+    states : bytes or None
+        `Share.states`; None if all are settled.
+    """
+
+    record: int
+    queue: int
+    states: bytes | None
+    errors: dict[int, str] | None
+
+
+class Settled(NamedTuple):
+    """A checkpoint: progress, and what can be deleted. A chunk is given by its record and its index."""
+
+    queues: list[StoredQueue]
+    finished: list[int]
+    progress: list[Progress]
+    chunks: list[tuple[int, int]]

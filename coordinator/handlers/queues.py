@@ -1,0 +1,251 @@
+"""Requests about named queues: ``queue``, ``receive`` and ``settle``."""
+
+from __future__ import annotations
+
+import base64
+import logging
+import secrets
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.delivery.durable.figures import describe
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.language.errors import (
+    BusyError,
+    CallerError,
+    ForbiddenError,
+    ProtocolError,
+    StoreError,
+    UnknownQueueError,
+)
+from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.language.tenants import Scope, check_label, qualified
+from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.messages import Buffer, Message, Op
+from pubsub_cluster.protocol.queues import (
+    ERROR_LENGTH_MAX,
+    DeadLetters,
+    QueueSettings,
+    Receive,
+    Settle,
+    Webhook,
+    read_fields,
+    read_settings,
+)
+from pubsub_cluster.system.log_setup import event
+
+ACTIONS = ("put", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend", "watch")
+LISTED_MAX = 500
+PREVIOUS_SECRET_S = 86_400.0
+log = logging.getLogger("pubsub_cluster.coordinator")
+Respond = Callable[[dict[str, Any], StoreError | None], None]
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class QueueHandler:
+    """Checks who may use which queue, manages queues, and passes consumers' requests on."""
+
+    durable: DurableService
+    feed: WebhookFeed
+    limits: Limits
+    reply: Callable[[bytes, Sequence[Buffer]], None]
+    check_webhook: Callable[[Webhook], None]  # raises `CallerError`
+    _changing: set[tuple[str, str]] = field(default_factory=set)  # tenants and names with a write in progress
+
+    def answer(self, identity: bytes, message: Message, op: Op, who: Principal, now_s: float) -> Reply | None:
+        """Return the reply, or None if it is sent separately."""
+        header, consumers = message.header, self.durable.consumers
+        scope = _scope(header, who)
+        if op is Op.RECEIVE:
+            options = read_fields(header, Receive, "options of `receive`")
+            consumers.receive(self._find(header, scope), identity, message.request, options, now_s)
+            return None
+        if op is Op.SETTLE:
+            fields = read_fields(header, Settle, "receipts or options")
+            return Reply(consumers.settle(self._find(header, scope), fields, now_s))
+        action = header["action"]
+        if action not in ACTIONS:
+            raise ProtocolError("no such action for queues", seen=action, limit=list(ACTIONS))
+        page = read_fields(header, DeadLetters, f"options of `{action}`")
+        result: dict[str, Any] | None = None
+        match action:
+            case "get":
+                result = describe(self.durable, self._find(header, scope), now_s, with_owners=True)
+            case "list":
+                result = self._list(scope, page.after, now_s)
+            case "dead":
+                consumers.dead_letters(self._find(header, scope), identity, message.request, page)
+            case "replay" | "purge":
+                leases = consumers.of(queue := self._find(header, scope)).leases
+                result = {"count": (leases.replay if action == "replay" else leases.purge)(page.sequences)}
+                self._wake(queue)
+            case "watch":
+                self.feed.watch(identity, message.request, page.after, now_s)
+            case _:
+                result = self._change(identity, message, scope)
+        return None if result is None else Reply({"result": result})
+
+    def _find(self, header: dict[str, Any], scope: Scope) -> Queue:
+        name = check_label(header.get("name"), "queue")
+        queue = self.durable.outbox.queues.named(scope.tenant, name)
+        if queue is None or not queue.is_open:
+            raise _unknown(name)
+        if not _is_visible(queue, scope):
+            raise ForbiddenError(
+                f"the queue `{name}` serves other owners", limit=scope.owner, remedy="Choose another name."
+            )
+        return queue
+
+    def _list(self, scope: Scope, after: int, now_s: float) -> dict[str, Any]:
+        queues = self.durable.outbox.queues.of_tenant(scope.tenant)
+        chosen = (one for one in queues if one.number > after and _is_visible(one, scope))
+        page = list(islice(chosen, LISTED_MAX))
+        following = page[-1].number if len(page) == LISTED_MAX else None
+        return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
+
+    def _wake(self, queue: Queue) -> None:
+        self.durable.consumers.wake(queue)
+        self.feed.touch(queue)
+
+    # ---- changes, which are answered once they are stored --------------------------------------
+
+    def _change(self, identity: bytes, message: Message, scope: Scope) -> dict[str, Any] | None:
+        header = message.header
+        action, key = header["action"], (scope.tenant, check_label(header.get("name"), "queue"))
+        if key in self._changing:
+            raise BusyError("the queue is being changed", remedy="Retry.", retry_after_s=0.02)
+
+        def respond(result: dict[str, Any], error: StoreError | None) -> None:
+            self._changing.remove(key)
+            self.reply(identity, Reply({"result": result}, error=error).frames(message.request))
+
+        if self.durable.outbox.queues.named(*key) is None and action in ("put", "delete"):
+            if action == "delete":
+                return {"deleted": False}
+            self._create(*key, self._settings(header, scope), respond)
+        elif action == "delete":
+            self._delete(self._find(header, scope), respond)
+        else:
+            queue = self._find(header, scope)
+            self._redefine(queue, self._redefined(queue.defined, header, scope), action, respond)
+        self._changing.add(key)
+        return None
+
+    def _settings(self, header: dict[str, Any], scope: Scope) -> QueueSettings:
+        given = header.get("settings", {})
+        if scope.owner is not None and isinstance(given, dict):
+            own = {"owners": [scope.owner], "on_full": "drop_oldest"}
+            for name, value in own.items():
+                if given.get(name) not in (None, value):
+                    raise ForbiddenError(
+                        f"an account that is bound to an owner cannot choose `{name}`",
+                        limit=value,
+                        remedy="Omit it, or use an account without --owner.",
+                    )
+            given = given | own
+        settings = read_settings(given)
+        for name in settings.owners or filter(None, [settings.owner_prefix]):
+            qualified(scope.tenant, check_name(name, what="owner", limits=self.limits, error=CallerError))
+        if settings.webhook is not None:
+            self.check_webhook(settings.webhook)
+        return settings
+
+    def _redefined(self, before: Definition, header: dict[str, Any], scope: Scope) -> Definition:
+        match header["action"]:
+            case "put":
+                settings = self._settings(header, scope)
+                if settings.webhook is None or before.secret is None:
+                    return _definition(before.number, before.tenant, before.token, settings)
+                return replace(before, settings=settings, suspended=None)
+            case "resume":
+                return replace(before, suspended=None)
+            case "suspend":
+                return replace(before, suspended=str(header.get("error") or "suspended")[:ERROR_LENGTH_MAX])
+        if before.secret is None:
+            raise CallerError("the queue has no webhook, and so no secret", seen=header["name"])
+        until = time.time() + PREVIOUS_SECRET_S
+        return replace(before, secret=_new_secret(), previous_secret=before.secret, previous_until=until)
+
+    def _create(self, tenant: str, name: str, settings: QueueSettings, respond: Respond) -> None:
+        def done(error: StoreError | None) -> None:
+            respond({} if error else self._changed(queue, None) | {"created": True}, error)
+
+        token = secrets.token_hex(6)
+        queue = self.durable.create(
+            "", name, lambda number: _definition(number, tenant, token, settings), done
+        )
+
+    def _redefine(self, queue: Queue, definition: Definition, action: str, respond: Respond) -> None:
+        before = queue.defined
+
+        def done(error: StoreError | None) -> None:
+            if error is not None:
+                respond({}, error)
+                return
+            consumed, now = self.durable.consumers.of(queue), definition.settings
+            has_new_timing = (now.digest_s, now.webhook) != (
+                before.settings.digest_s,
+                before.settings.webhook,
+            )
+            if action == "resume" or has_new_timing:
+                consumed.leases.end_delays(time.monotonic())
+            if action == "suspend" and definition.suspended is not None:
+                consumed.failed(definition.suspended)
+                extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)
+                log.warning("the queue %s is suspended: %s", queue.name, definition.suspended, extra=extra)
+            result = self._changed(queue, before.secret)
+            respond(result | {"created": False} if action == "put" else result, None)
+
+        self.durable.redefine(queue, definition, done)
+
+    def _changed(self, queue: Queue, known_secret: str | None) -> dict[str, Any]:
+        """Return the description of a changed queue, with its secret if that is new."""
+        self._wake(queue)
+        result, secret = describe(self.durable, queue, time.monotonic(), True), queue.defined.secret
+        return result if secret in (None, known_secret) else result | {"secret": secret}
+
+    def _delete(self, queue: Queue, respond: Respond) -> None:
+        def done(error: StoreError | None) -> None:
+            if error is None:
+                self.durable.consumers.remove(queue, _unknown(queue.name))
+                self.feed.touch(queue)
+            respond({"deleted": True}, error)
+
+        self.durable.delete(queue, done)
+
+
+def _scope(header: dict[str, Any], who: Principal) -> Scope:
+    if "tenant" not in header:
+        return who.scope
+    if not who.is_local_owner:
+        raise ForbiddenError("only the cluster's owner may name a tenant", remedy="Omit `tenant`.")
+    return Scope(check_label(header["tenant"], "tenant"))
+
+
+def _is_visible(queue: Queue, scope: Scope) -> bool:
+    if queue.definition is None or not queue.is_open:
+        return False
+    return scope.owner is None or queue.definition.settings.owners == (scope.owner,)
+
+
+def _definition(number: int, tenant: str, token: str, settings: QueueSettings) -> Definition:
+    return Definition(number, tenant, token, settings, None if settings.webhook is None else _new_secret())
+
+
+def _new_secret() -> str:
+    return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
+
+
+def _unknown(name: str) -> UnknownQueueError:
+    return UnknownQueueError(
+        "no queue has this name", seen=name, remedy="Create it first, or see `pubsub-cluster queue list`."
+    )

@@ -1,0 +1,153 @@
+"""Requests about durable receivers, and their status."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.language.errors import ProtocolError, StoreError
+from pubsub_cluster.language.tenants import unqualified
+from pubsub_cluster.protocol.messages import WINDOW_DEFAULT, WINDOW_MAX, Buffer
+
+SHOWN_MAX = 100
+
+
+class ReceiverHandler:
+    """Creates, connects and removes durable receivers.
+
+    Parameters
+    ----------
+    durable : DurableService
+    on_owner : callable
+        ``on_owner(owner, has_receivers)``: an owner gained a durable receiver, or lost its last one.
+    reply : callable
+        ``reply(identity, frames)``: answers a request.
+    """
+
+    def __init__(
+        self,
+        durable: DurableService,
+        on_owner: Callable[[str, bool], None],
+        reply: Callable[[bytes, Sequence[Buffer]], None],
+    ) -> None:
+        self._durable, self._on_owner, self._reply = durable, on_owner, reply
+        self._queues, self._sender = durable.outbox.queues, durable.sender
+        self._asking: dict[tuple[str, str], list[tuple[bytes, str, int]]] = {}  # awaiting a receiver's commit
+        for queue in self._queues:
+            if queue.definition is None:
+                on_owner(queue.owner, True)
+
+    def listen(
+        self, identity: bytes, request: str, owner: str, name: str, window: Any
+    ) -> dict[str, Any] | None:
+        """Attach a connection to a receiver; return the reply, or None if it is deferred.
+
+        Raises
+        ------
+        ProtocolError, LimitError, StoreError
+            The window is invalid, there are too many receivers, or the write queue is full.
+        """
+        window = WINDOW_DEFAULT if window is None else window
+        if type(window) is not int or not 1 <= window <= WINDOW_MAX:
+            raise ProtocolError(
+                "`window` must be an integer in the allowed range", seen=window, limit=f"1 to {WINDOW_MAX:,}"
+            )
+        receiver = self._queues.find(owner, name)
+        if receiver is not None and receiver.is_open:
+            return self._connected(receiver, identity, window)
+        if receiver is None:
+            self._durable.create(owner, name, None, partial(self._on_made, owner, name))
+        self._asking.setdefault((owner, name), []).append((identity, request, window))
+        return None
+
+    def unlisten(self, identity: bytes, owner: str, name: str) -> None:
+        """Detach a connection, keeping the receiver and its notifications."""
+        receiver = self._queues.find(owner, name)
+        if receiver is not None:
+            self._queues.disconnect(receiver, identity)
+
+    def forget(self, identity: bytes, request: str, owner: str, name: str) -> dict[str, Any] | None:
+        """Remove a receiver and its notifications; return the reply, or None if it is deferred."""
+        receiver = self._queues.find(owner, name)
+        if receiver is None or not receiver.is_open:
+            return {"forgotten": False}
+
+        def done(error: StoreError | None) -> None:
+            if not self._queues.has_receivers(owner):
+                self._on_owner(owner, False)
+            self._reply(identity, Reply({"forgotten": True}, error=error).frames(request))
+
+        self._durable.delete(receiver, done)
+        return None
+
+    def acknowledge(
+        self, number: Any, sequence: Any, check_owner: Callable[[str], None] | None = None
+    ) -> None:
+        """Acknowledge up to `sequence`; ignored for a removed receiver. `check_owner` may raise to refuse.
+
+        Raises
+        ------
+        ProtocolError
+            An argument is not an integer, or the sequence does not exist yet.
+        """
+        if type(number) is not int or type(sequence) is not int:
+            raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
+        if check_owner is not None and (receiver := self._queues.get(number)) is not None:
+            check_owner(receiver.owner)
+        if (receiver := self._durable.outbox.acknowledge(number, sequence)) is not None:
+            self._sender.wake(receiver)
+
+    def _on_made(self, owner: str, name: str, error: StoreError | None) -> None:
+        receiver = self._queues.find(owner, name)
+        if receiver is not None:
+            self._on_owner(owner, True)
+        for identity, request, window in self._asking.pop((owner, name)):
+            fields = {} if receiver is None else self._connected(receiver, identity, window)
+            self._reply(identity, Reply(fields, error=error).frames(request))
+
+    def _connected(self, receiver: Queue, identity: bytes, window: int) -> dict[str, Any]:
+        # After a reconnect, the request on the closed connection may be read later than its repetition.
+        if receiver.identity in (None, identity) or not self._sender.is_gone(receiver, identity):
+            before = self._queues.connect(receiver, identity, window)
+            if before is not None:
+                self._sender.end(receiver, before, "taken_over")
+        self._sender.wake(receiver)
+        names = {"owner": unqualified(receiver.owner), "durable": receiver.name}
+        return {**names, "number": receiver.number, "sequence": receiver.acked + 1, "last": receiver.kept}
+
+    def status(self, tenant: str | None = None) -> dict[str, Any]:
+        """Return the status of one tenant or of all, listing the largest backlogs first.
+
+        ``dropped`` and the storage figures cover named queues too.
+        """
+        outbox = self._durable.outbox
+        chosen = self._queues if tenant is None else self._queues.of_tenant(tenant)
+        receivers = [one for one in chosen if one.is_open and one.definition is None]
+        receivers.sort(key=lambda one: -one.waiting_count)
+        shown = [
+            {
+                "tenant": one.tenant,
+                "owner": unqualified(one.owner),
+                "name": one.name,
+                "connected": one.identity is not None,
+                "waiting": one.waiting_count,
+                "size_bytes": one.size_bytes,
+                "acknowledged": one.acked,
+                "dropped": one.dropped,
+            }
+            for one in receivers[:SHOWN_MAX]
+        ]
+        return {
+            "count": len(receivers),
+            "waiting": sum(one.waiting_count for one in receivers),
+            "dropped": outbox.dropped.total() if tenant is None else outbox.dropped[tenant],
+            "size_bytes": outbox.usage.size_bytes
+            if tenant is None
+            else sum(one.size_bytes for one in chosen),
+            "receivers": shown,
+            **self._durable.health.status(),
+        }
