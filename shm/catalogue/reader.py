@@ -154,7 +154,8 @@ class CatalogueReader:
                     ]
                 return offsets, text.tobytes()
         if offsets[-1] > GATHERED_SIZE_BYTES_MAX and len(rows) > 1:
-            return offsets, b"".join([self.subscription_ids(half)[1] for half in np.array_split(rows, 2)])
+            halves = np.array_split(rows, 2)
+            return offsets, b"".join([self.subscription_ids(half, skip_bytes)[1] for half in halves])
         id_byte = np.repeat(start - offsets[:-1], sizes) + np.arange(offsets[-1])
         return offsets, self.columns.id_text[id_byte].tobytes()
 

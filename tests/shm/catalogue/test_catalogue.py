@@ -397,3 +397,12 @@ def test_many_ids_read_back_whatever_their_size(make: Callable[[int], CatalogueW
     assert [text[first:stop].decode() for first, stop in itertools.pairwise(offsets)] == [
         ids[i] for i in rows
     ]
+
+
+def test_ids_that_are_gathered_in_parts_lose_their_prefix(
+    make: Callable[[int], CatalogueWriter], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pubsub_cluster.shm.catalogue.reader.GATHERED_SIZE_BYTES_MAX", 1)
+    writer = make(2)
+    writer.append_many(row(number, exists("a"), subscription_id=f"t/s{number}") for number in range(2))
+    assert CatalogueReader.of(writer).subscription_ids(np.arange(2, dtype=np.int32), 2)[1] == b"s0s1"
