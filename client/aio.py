@@ -27,7 +27,7 @@ from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import NOTHING, Instructions, Request
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Credentials, Login, login_for
 from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT, Buffer, Op
+from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT, Buffer, Op
 from pubsub_cluster.protocol.multipart import (
     REQUESTS,
     REQUESTS_MAX,
@@ -319,6 +319,18 @@ class AsyncClient(Calls):
         if durable is not None:
             kind = partial(AsyncDurableListener, durable, window, by_hand, self._session.acknowledge)
         listener = await self._session.listen(kind, owner, timeout_s, on_silence, on_return, durable=durable)
+        return _calling(listener, on_notification)
+
+    async def listen_all(
+        self,
+        *,
+        timeout_s: float | None = None,
+        on_silence: Callable[[], None] | None = None,
+        on_return: Callable[[], None] | None = None,
+        on_notification: Callable[[Notification], object] | None = None,
+    ) -> AsyncListener:
+        """Listen live for all owners of the tenant, like `Client.listen_all`."""
+        listener = await self._session.listen(AsyncListener, ALL_OWNERS, timeout_s, on_silence, on_return)
         return _calling(listener, on_notification)
 
     async def listen_unmatched(

@@ -23,7 +23,7 @@ from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_o
 from pubsub_cluster.client.pending import Pending
 from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.client.transport.credentials import Credentials, login_for
-from pubsub_cluster.protocol.messages import UNMATCHED, WINDOW_DEFAULT
+from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -329,6 +329,21 @@ class Client:
             kind = partial(DurableListener, durable, window, by_hand, self._session.acknowledge)
         return self._listen(kind, owner, timeout_s, (on_silence, on_return, on_notification), durable)
 
+    def listen_all(
+        self,
+        *,
+        timeout_s: float | None = None,
+        on_silence: Callable[[], None] | None = None,
+        on_return: Callable[[], None] | None = None,
+        on_notification: Callable[[Notification], object] | None = None,
+    ) -> Listener:
+        """Listen live for all owners of the tenant, on one stream; otherwise like `listen`.
+
+        `Notification.owner` is the real owner, and `sequence` and `dropped` count the whole stream. An
+        account that is bound to an owner gets `ForbiddenError`.
+        """
+        return self._listen(Listener, ALL_OWNERS, timeout_s, (on_silence, on_return, on_notification), None)
+
     def listen_unmatched(
         self,
         *,
@@ -353,7 +368,8 @@ class Client:
         durable: str | None,
     ) -> Listener:
         session = self._session
-        on_silence, on_return, on_notification = map(session.callback, callbacks)
+        on_silence, on_return, on_notification = callbacks
+        on_silence, on_return = session.callback(on_silence), session.callback(on_return)
         with session:
             return run(
                 session.listen(kind, owner, timeout_s, on_silence, on_return, on_notification, durable)

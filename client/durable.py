@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener
+from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener, NotificationQueue
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.language.errors import ClusterError
 
@@ -99,6 +99,10 @@ class AckTracker:
         while self._open and self._open[0] <= sequence:
             self._open.popleft()
 
+    def count_until_due(self, sequence: int) -> int:
+        """Return after how many notifications, from `sequence` on, an acknowledgement is due."""
+        return max(1, self._acknowledged + self._step - sequence + 1)
+
     def due(self, at_rest: bool) -> int | None:
         """Return the sequence to acknowledge now, if any; it counts as acknowledged then."""
         done = (self._open[0] if self._open else self._next) - 1
@@ -155,6 +159,7 @@ class BaseDurableListener(BaseListener):
         had_begun = self.receipts.number is not None
         if self.receipts.begin(source[-1], sequence, last) and had_begun:
             self._queue.clear()
+            self._queue = NotificationQueue()  # a running callback must not acknowledge in the new numbering
             self._taken = None
             self.ordering.interruptions += 1
         self._flush_acks(at_rest=True)  # a restart may have lost an acknowledgement
@@ -167,19 +172,38 @@ class BaseDurableListener(BaseListener):
         elif not self._queue:
             self._flush_acks(at_rest=True)
 
-    def tell(self) -> None:
-        """Pass the next notification to `on_notification`; requeue it if the callback raises."""
-        assert self.on_notification is not None
-        self._taken = notification = self._queue.popleft()
-        try:
-            self.on_notification(notification)
-        except BaseException:
-            self._queue.appendleft(notification)
-            raise
+    def hear_many(self, notifications: list[Notification], now_s: float) -> None:
+        """Queue the notifications of one push."""
+        for notification in notifications:
+            self.hear(notification, now_s)
+
+    def tell(self, count_max: int = 1) -> int:
+        """Pass queued notifications to `on_notification`; requeue one at which the callback raises."""
         if not self._by_hand:
-            self.acknowledge(notification)
-        if not self._queue:
-            self._flush_acks(at_rest=True)
+            count_max = min(count_max, self.receipts.count_until_due(self._queue[0].sequence))
+        try:
+            return super().tell(count_max)
+        finally:
+            self._flush_acks(at_rest=not self._queue)
+
+    def _call_each(self, queue: NotificationQueue, count_max: int) -> int:
+        call = self.on_notification
+        assert call is not None
+        for count in range(count_max):
+            try:
+                self._taken = notification = queue.popleft()
+            except IndexError:  # a callback or another thread has emptied it
+                return count
+            try:
+                call(notification)
+            except BaseException:
+                queue.appendleft(notification)
+                raise
+            if not self._by_hand:
+                queue.handled_sequence, self._taken = notification.sequence, None
+            if self.closed:
+                return count + 1
+        return count_max
 
     def ended_by_cluster(self, why: str) -> None:
         """Stop because the cluster has ended delivery to this connection."""
@@ -220,6 +244,7 @@ class BaseDurableListener(BaseListener):
         return self.on_notification is None and self._taker is self._caller()
 
     def _flush_acks(self, at_rest: bool) -> None:
+        self.receipts.mark_processed(self._queue.handled_sequence)
         # Also after `close`, for a handler that was still running then.
         sequence = None if self._error is not None else self.receipts.due(at_rest or self.closed)
         if sequence is not None and self.receipts.number is not None:

@@ -6,6 +6,7 @@ is never silent.
 
 from __future__ import annotations
 
+import operator
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractContextManager, nullcontext
@@ -19,7 +20,7 @@ from pubsub_cluster.client.notifications import Notification, head_of, notificat
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.protocol.messages import UNMATCHED
+from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED
 from pubsub_cluster.protocol.multicast import Record
 
 if TYPE_CHECKING:
@@ -29,13 +30,16 @@ NOTIFICATIONS_QUEUED_MAX = 100_000
 
 
 class NotificationQueue(deque[Notification]):
-    """A bounded queue that counts the notifications it drops."""
+    """A bounded queue that counts the notifications it drops.
+
+    For a durable listener, `handled_sequence` is that of the last one whose callback has returned.
+    """
 
     def __init__(self, queued_max: int = NOTIFICATIONS_QUEUED_MAX) -> None:
         super().__init__()
         self.queued_max = queued_max
         self._dropped_count = 0
-        self.lost_count = 0
+        self.lost_count = self.handled_sequence = 0
 
     def put(self, notification: Notification) -> None:
         """Queue a notification, or count it as dropped if the queue is full."""
@@ -47,6 +51,15 @@ class NotificationQueue(deque[Notification]):
             notification = notification._replace(dropped=notification.dropped + self._dropped_count)
             self._dropped_count = 0
         self.append(notification)
+
+    def put_many(self, notifications: list[Notification]) -> None:
+        """Like `put`, for a whole push. It may exceed the bound: no reader could have kept up with it."""
+        if len(self) >= self.queued_max:
+            self.lost_count += len(notifications)
+            self._dropped_count += sum([1 + one.dropped for one in notifications])
+        else:
+            self.put(notifications[0])
+            self.extend(notifications[1:])
 
 
 class BaseListener:
@@ -69,8 +82,8 @@ class BaseListener:
         Callback used instead of iteration.
     number : int or None
         The owner's number in multicast records; None without multicast.
-    takes_records : bool
-        Whether it asks for multicast delivery.
+    takes_records, takes_bulk : bool
+        Whether it asks for multicast delivery, and for bulk pushes.
     has_news : bool
         Whether it is in the session's `CallbackQueue`.
     """
@@ -91,10 +104,11 @@ class BaseListener:
         self._queue = NotificationQueue()
         self.ordering = ReorderBuffer()
         self.number: int | None = None
-        self.takes_records = False
+        self.takes_records = self.takes_bulk = False
         self.has_news = False
         self.closed = False
         self.guard: AbstractContextManager[None] = nullcontext()  # the session's lock
+        self.unlocked: Callable[..., int] = operator.call  # makes a call without it
         self._error: PubSubError | None = None
         self.on_notification: Callable[[Notification], object] | None = None
 
@@ -103,7 +117,10 @@ class BaseListener:
         """Header fields of the ``listen`` request."""
         if self.owner == UNMATCHED:
             return {"unmatched": True}
-        return {"owner": self.owner, "records": True} if self.takes_records else {"owner": self.owner}
+        if self.owner == ALL_OWNERS:
+            return {"all": True}
+        wishes = {"records": self.takes_records, "bulk": self.takes_bulk}
+        return {"owner": self.owner, **{name: True for name, is_on in wishes.items() if is_on}}
 
     @property
     def queued_count(self) -> int:
@@ -138,6 +155,14 @@ class BaseListener:
         for ready in self.ordering.take(notification):
             self._queue.put(ready)
 
+    def hear_many(self, notifications: list[Notification], now_s: float) -> None:
+        """Accept the notifications of one push, whose sequences ascend."""
+        first, count = notifications[0].sequence, len(notifications)
+        if notifications[-1].sequence - first != count - 1 or not self.ordering.passes(first, count):
+            notifications = [ready for one in notifications for ready in self.ordering.take(one)]
+        if notifications:
+            self._queue.put_many(notifications)
+
     def tick(self, now_s: float) -> None:
         """Deliver what follows the gaps that are known to be losses."""
         for ready in self.ordering.settle():
@@ -152,10 +177,23 @@ class BaseListener:
         self.closed, self._error = True, error
         self._queue.clear()
 
-    def tell(self) -> None:
-        """Pass the next queued notification to `on_notification`."""
-        assert self.on_notification is not None
-        self.on_notification(self._queue.popleft())
+    def tell(self, count_max: int = 1) -> int:
+        """Pass up to `count_max` queued notifications to `on_notification`; return how many."""
+        return self.unlocked(self._call_each, self._queue, count_max)
+
+    def _call_each(self, queue: NotificationQueue, count_max: int) -> int:
+        """Run without the session's lock, which would cost more than a short callback."""
+        call = self.on_notification
+        assert call is not None
+        for count in range(count_max):
+            try:
+                notification = queue.popleft()
+            except IndexError:  # a callback or another thread has emptied it
+                return count
+            call(notification)
+            if self.closed:
+                return count + 1
+        return count_max
 
     async def _next(self) -> Notification | None:
         if not self._queue and not self.closed:
@@ -277,18 +315,17 @@ class CallbackQueue:
             self._dispatching = False
 
     def _dispatch_one(self, listener: BaseListener) -> None:
-        queued_count = 0 if listener.closed else listener.queued_count
-        if queued_count <= 1:  # the last one; `note` requeues the listener if more arrive
+        if not listener.closed and (queued_count := listener.queued_count):
+            self.call_count += 1  # first, because other threads wait for it to change
+            try:
+                told_count = listener.tell(queued_count)
+            except BaseException:
+                self._waiting.rotate(-1)  # a callback that keeps failing must not hold up the others
+                raise
+            self.call_count += told_count - 1
+        if listener.closed or not listener.queued_count:
             self._waiting.popleft()
             listener.has_news = False
-            if not queued_count:
-                return
-        self.call_count += 1
-        try:
-            listener.tell()
-        except BaseException:
-            self.note(listener)
-            raise
 
 
 class ListenerTable:

@@ -5,14 +5,18 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Any, NamedTuple, TypeAlias
+
+import msgspec
 
 from pubsub_cluster.language.errors import CallerError, ProtocolError
 from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.language.values import check_name
-from pubsub_cluster.protocol.messages import UNMATCHED
+from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, Message
 from pubsub_cluster.protocol.multicast import Entries, Record
+from pubsub_cluster.protocol.pushes import Push, decode_push
 
 _ANY_SIZE = replace(DEFAULT_LIMITS, name_size_bytes_max=sys.maxsize)
 ListenKey: TypeAlias = tuple[str, str | None]
@@ -22,11 +26,12 @@ ListenKey: TypeAlias = tuple[str, str | None]
 def check_owner(owner: object) -> None:
     """Raise `CallerError` unless `owner` is a non-empty Unicode string. The cluster checks its length."""
     check_name(owner, what="owner", limits=_ANY_SIZE, error=CallerError)
+    qualified(DEFAULT_TENANT, owner)  # refuses reserved names, such as `ALL_OWNERS`
 
 
 def listen_key(fields: Mapping[str, Any]) -> ListenKey:
     """Return the owner and durable receiver name in a header."""
-    return fields.get("owner", UNMATCHED), fields.get("durable")
+    return ALL_OWNERS if "all" in fields else fields.get("owner", UNMATCHED), fields.get("durable")
 
 
 class Notification(NamedTuple):
@@ -46,7 +51,8 @@ class Notification(NamedTuple):
     event : object
         The event as published, in JSON types. Do not modify it: listeners may share it.
     sequence : int
-        Counts the owner's notifications, including lost ones, while it has a listener.
+        Counts the owner's notifications, including lost ones, while it has a listener. From `listen_all`, it
+        counts those of all owners.
     dropped : int
         Notifications lost just before this one, in the cluster, in transit or in this client.
     """
@@ -83,6 +89,34 @@ def notifications_from_push(header: dict[str, Any]) -> list[Notification]:
         raise ProtocolError("a notification has a missing or invalid field", seen=repr(error)) from None
 
 
+def notifications_from_bulk(message: Message) -> tuple[Push, list[Notification]]:
+    """Decode a bulk push; raise `ProtocolError` if it is malformed. Each event is decoded once."""
+    try:
+        push, columns = decode_push(message.buffers[0])
+        events = {index: decode_event(text) for index, text in push.events.items()}
+        owners: Iterable[str] = push.owners
+        if len(push.owners) != len(columns.sequences):
+            owners = chain.from_iterable(map(repeat, push.owners, push.counts))
+        fields = zip(
+            owners,
+            repeat(message.header["publisher"]),
+            repeat(message.header["batch_id"]),
+            columns.event_indexes,
+            columns.handles,
+            columns.ids,
+            map(events.__getitem__, columns.event_indexes),
+            columns.sequences,
+            repeat(0),
+        )
+        return push, _notifications(fields)
+    except (LookupError, msgspec.DecodeError) as error:
+        raise ProtocolError("a notification has a missing or invalid field", seen=repr(error)) from None
+
+
+def _notifications(fields: Iterable[tuple[Any, ...]]) -> list[Notification]:
+    return list(map(tuple.__new__, repeat(Notification), fields))  # `_make` runs Python code for each
+
+
 def head_of(record: Record) -> dict[str, Any]:
     """Return a record's event and its origin.
 
@@ -107,7 +141,13 @@ def notifications_from_record(
         repeat(head[key], count) for key in ("publisher", "batch_id", "event_index", "event")
     )
     columns = entries.handles, entries.ids, event, entries.sequences, repeat(0, count)
-    return list(map(Notification._make, zip(owners, publisher, batch_id, event_index, *columns, strict=True)))
+    return _notifications(zip(owners, publisher, batch_id, event_index, *columns, strict=True))
+
+
+def decode_event(text: bytes) -> Any:
+    """Decode the JSON of a pushed event."""
+    event = msgspec.json.decode(text)
+    return plain_event(event) if b"$float" in text else event
 
 
 def plain_event(value: Any) -> Any:

@@ -20,7 +20,13 @@ from typing import Any, TypeAlias, TypeVar
 
 from pubsub_cluster.client.gaps import GapResolver
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
-from pubsub_cluster.client.notifications import ListenKey, Notification, listen_key, notifications_from_push
+from pubsub_cluster.client.notifications import (
+    ListenKey,
+    Notification,
+    listen_key,
+    notifications_from_bulk,
+    notifications_from_push,
+)
 from pubsub_cluster.client.transport.connection import (
     NOTHING,
     SILENCE_S,
@@ -35,7 +41,7 @@ from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMoni
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.language.errors import CallerError, ProtocolError, PubSubError
-from pubsub_cluster.protocol.messages import MISSED_MAX, UNMATCHED, Buffer, Message, Op
+from pubsub_cluster.protocol.messages import ALL_OWNERS, MISSED_MAX, UNMATCHED, Buffer, Message, Op
 
 # How long to wait for a missing socket file, in case the cluster is starting.
 ABSENT_S = 1.0
@@ -45,8 +51,10 @@ UNLISTEN_S = 1.0
 RECONNECT_WAIT_S = 0.6
 # More than can be in flight, so that every queued reply is read before a request times out.
 MESSAGES_PER_ROUND_MAX = 1_024
+LARGE_PUSH_BYTES = 1 << 12
 INTERRUPTED = "Listeners may have missed an unknown number of notifications while they were disconnected."
 
+T = TypeVar("T")
 _Listener = TypeVar("_Listener", bound=BaseListener)
 _inherited: list[Transport] = []  # a forked process must neither use nor finalise its parent's sockets
 log = logging.getLogger("pubsub_cluster.client")
@@ -98,6 +106,10 @@ class Session:
 
     def __exit__(self, *_: object) -> None:
         """End a blocking call."""
+
+    def unlocked(self, call: Callable[..., T], *args: Any) -> T:
+        """Make a call that may block; `SharedSession` releases its lock meanwhile."""
+        return call(*args)
 
     def _follow_fork(self) -> None:
         """In a forked process, start again under a new id; requests and listeners stay with the parent."""
@@ -219,11 +231,13 @@ class Session:
         durable: str | None = None,
     ) -> _Listener:
         """Register a listener; a second one for the same owner and name takes the first one's place."""
+        hello = await self.hello()
         key = (owner, durable)
         watch = HeartbeatMonitor(self.connection, key, self.timeout_s, on_silence, on_return)
         listener = kind(owner, timeout_s, watch, self._wait_for_notification, self._stop_listening)
-        listener.on_notification, listener.guard = on_notification, self
+        listener.on_notification, listener.guard, listener.unlocked = on_notification, self, self.unlocked
         listener.takes_records = durable is None and self._way != "unicast"
+        listener.takes_bulk = "bulk" in hello
         previous = self._listeners.get(key)
         self._listeners[key] = listener  # before the answer, which notifications may follow at once
         try:
@@ -267,7 +281,7 @@ class Session:
         return True
 
     async def _send_unlisten(self, fields: Mapping[str, Any]) -> None:
-        said = {name: value for name, value in fields.items() if name not in ("window", "records")}
+        said = {name: value for name, value in fields.items() if name not in ("window", "records", "bulk")}
         request = await self.send(Op.UNLISTEN, said)
         try:
             await self._pump(lambda: request.finished, time.monotonic() + min(UNLISTEN_S, self.timeout_s))
@@ -348,6 +362,8 @@ class Session:
                 self._do(instructions)
             if not (connection.pending_count or self._listeners or is_lost):
                 break  # whatever else has arrived can wait for the next turn
+            if instructions.bulk and len(frames[-1]) >= LARGE_PUSH_BYTES and not connection.pending_count:
+                break  # the listeners catch up first, so that a burst does not overflow their queues
         if transport.records is not None and transport.records.readable:
             self._take_records()
         if now_s >= connection.due_s:
@@ -418,6 +434,20 @@ class Session:
                 for notification in notifications_from_push(header):
                     listener.hear(notification, now_s)
                 self._note(listener)
+        for message in instructions.bulk:
+            self._take_bulk(message)
+
+    def _take_bulk(self, message: Message) -> None:
+        """Hand the notifications of a bulk push to their listeners."""
+        push, notifications = notifications_from_bulk(message)
+        runs = zip(push.owners, push.counts, strict=True)
+        first, now_s = 0, time.monotonic()
+        for owner, count in [(ALL_OWNERS, len(notifications))] if "all" in message.header else runs:
+            listener = self._listeners.get((owner, None))
+            if listener is not None and count:
+                listener.hear_many(notifications[first : first + count], now_s)
+                self._note(listener)
+            first += count
 
     def _note(self, listener: BaseListener) -> None:
         """Follow a listener's gaps and schedule its callback after it has received something."""

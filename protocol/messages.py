@@ -15,6 +15,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.language.errors import ProtocolError, PubSubError
+from pubsub_cluster.language.tenants import MARK
 
 MAGIC = b"PSC1"
 PROTOCOL_VERSION = 1
@@ -77,9 +78,12 @@ class Answer(enum.StrEnum):
 REPLY = "reply"
 ERROR = "error"
 NOTIFY = "notify"
+BULK = "bulk"
 INVITE = "invite"
 UNMATCHED = ""
 """The reserved owner name for events that matched no subscription."""
+ALL_OWNERS = f"{MARK}*"
+"""Stands for all owners of a tenant inside a client or the cluster. No owner can have this name."""
 TUNE_ACTIONS = ("show", "now", "set", "freeze", "thaw", "import_statistics", "clear_statistics")
 
 
@@ -102,8 +106,10 @@ REQUEST_FIELDS: dict[Op, Fields] = {
         frozenset({"batch", "batch_id", "publisher"}),
         frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run"}),
     ),
-    Op.LISTEN: Fields(optional=frozenset({"owner", "durable", "window", "records", "unmatched"})),
-    Op.UNLISTEN: Fields(optional=frozenset({"owner", "durable", "unmatched"})),
+    Op.LISTEN: Fields(
+        optional=frozenset({"owner", "durable", "window", "records", "unmatched", "all", "bulk"})
+    ),
+    Op.UNLISTEN: Fields(optional=frozenset({"owner", "durable", "unmatched", "all"})),
     Op.ACKNOWLEDGE: Fields(frozenset({"number", "sequence"})),
     Op.FORGET: Fields(frozenset({"owner", "durable"})),
     Op.SAMPLE: Fields(),
@@ -132,7 +138,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
 }
 REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.HELLO: frozenset(
-        {"cluster_id", "life", "version", "requests", "limits", "values_per_event_max", "schema"}
+        {"cluster_id", "life", "version", "requests", "limits", "values_per_event_max", "schema", "bulk"}
     ),
     Op.PING: frozenset({"position"}),
     Op.SUBSCRIBE: frozenset({"results", "version"}),
@@ -141,7 +147,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.DESCRIBE: frozenset({"results"}),
     Op.LIST: frozenset({"items", "next", "version"}),
     Op.PUBLISH: frozenset({"event_count", "generation", "version", "match_count", "refused"}),
-    Op.LISTEN: frozenset({"owner", "durable", "number", "sequence", "last", "records"}),
+    Op.LISTEN: frozenset({"owner", "all", "durable", "number", "sequence", "last", "records"}),
     Op.UNLISTEN: frozenset(),
     Op.ACKNOWLEDGE: frozenset(),
     Op.FORGET: frozenset({"forgotten"}),
@@ -186,6 +192,7 @@ _ALWAYS = frozenset({"op", "request"})
 _OPS = {op.value: op for op in Op}
 INVITE_FIELDS = frozenset({"generation", "groups", "token"})
 NOTIFY_FIELDS = frozenset({"owner", "durable", "publisher", "batch_id", "dropped", "events", "ended"})
+BULK_FIELDS = frozenset({"publisher", "batch_id", "all"})
 MISSED_MAX = 1 << 32
 """Lost notifications that one ``ping`` can report."""
 WINDOW_DEFAULT, WINDOW_MAX = 1_000, 100_000
@@ -251,6 +258,11 @@ def error_frames(request: str, error: PubSubError) -> list[Buffer]:
 def notify_frames(fields: Mapping[str, Any]) -> list[Buffer]:
     """Return the frames of a notification; its events may be `orjson.Fragment` values."""
     return [MAGIC, orjson.dumps({"op": NOTIFY, **fields})]
+
+
+def bulk_frames(fields: Mapping[str, Any]) -> list[Buffer]:
+    """Return the frames of a bulk push that precede its body."""
+    return [MAGIC, orjson.dumps({"op": BULK, **fields})]
 
 
 def invite_frames(generation: int, groups: Sequence[int], token: bytes) -> list[Buffer]:

@@ -21,6 +21,7 @@ RETURN_NOTE = "Reconnected to the cluster."
 
 @click.command()
 @click.argument("owner", required=False)
+@click.option("--all", "all_owners", is_flag=True, help="Print the notifications of all owners.")
 @click.option("--unmatched", is_flag=True, help="Print the events that match no subscription.")
 @click.option("--count", type=click.IntRange(1), help="Exit after this many notifications.")
 @click.option(
@@ -38,6 +39,7 @@ RETURN_NOTE = "Reconnected to the cluster."
 def listen(
     connect: Callable[[], Client],
     owner: str | None,
+    all_owners: bool,
     unmatched: bool,
     count: int | None,
     idle_s: float | None,
@@ -50,6 +52,8 @@ def listen(
     listener is too slow, the number of dropped notifications is reported. If the connection is lost, the
     command reports it and reconnects.
 
+    With --all, prints the notifications of all owners of the tenant, each with its owner.
+
     With --unmatched, prints the events that match no subscription instead, up to a few thousand per second.
 
     With --durable, the cluster stores OWNER's notifications from the first use of NAME onwards, until a
@@ -60,18 +64,20 @@ def listen(
       pubsub-cluster listen ann
       pubsub-cluster listen ann --json --count 10 | jq '.ids, .event'
       pubsub-cluster listen ann --durable mailer
+      pubsub-cluster listen --all
       pubsub-cluster listen --unmatched
     """
     import msgspec
 
-    if (owner is None) != unmatched or (unmatched and durable is not None):
-        raise click.UsageError("Specify either OWNER or --unmatched; --durable requires OWNER.")
+    if (owner is not None) + all_owners + unmatched != 1 or (owner is None and durable is not None):
+        raise click.UsageError("Specify either OWNER, --all or --unmatched; --durable requires OWNER.")
+    whom = "all owners" if all_owners else "unmatched events" if unmatched else owner
     seen_count = 0
     with (
         connect() as client,
-        _listener(client, owner, idle_s, durable) as notifications,
+        _listener(client, owner, all_owners, idle_s, durable) as notifications,
     ):
-        note(f"Listening for {'unmatched events' if owner is None else owner}; press Ctrl-C to stop.")
+        note(f"Listening for {whom}; press Ctrl-C to stop.")
         for found in notifications:
             if found.dropped:
                 note(f"{counted(found.dropped, 'notification')} lost before this one.")
@@ -92,6 +98,8 @@ def listen(
             else:
                 named = zip(found.ids, found.handles, strict=True)
                 matched = ", ".join(f"{name} (handle {handle})" for name, handle in named)
+                if all_owners:
+                    matched = f"{found.owner}: {matched}"
                 event = msgspec.json.encode(found.event).decode()
                 place = f"{found.batch_id}[{found.event_index}]"
                 click.echo(printable(f"{place} -> {matched or 'unmatched'}  {event}"))
@@ -101,13 +109,17 @@ def listen(
     note(f"{counted(seen_count, 'notification')}.")
 
 
-def _listener(client: Client, owner: str | None, idle_s: float | None, durable: str | None) -> Listener:
+def _listener(
+    client: Client, owner: str | None, all_owners: bool, idle_s: float | None, durable: str | None
+) -> Listener:
     def on_silence() -> None:
         note(SILENCE_NOTE)
 
     def on_return() -> None:
         note(RETURN_NOTE)
 
+    if all_owners:
+        return client.listen_all(timeout_s=idle_s, on_silence=on_silence, on_return=on_return)
     if owner is None:
         return client.listen_unmatched(timeout_s=idle_s, on_silence=on_silence, on_return=on_return)
     if durable is None:

@@ -34,6 +34,7 @@ from pubsub_cluster.language.errors import (
     error_from_dict,
 )
 from pubsub_cluster.protocol.messages import (
+    BULK,
     ERROR,
     INVITE,
     NOTIFY,
@@ -96,6 +97,7 @@ class Instructions(msgspec.Struct):
     reconnect: bool = False
     send: list[list[Buffer]] = []
     notifications: list[dict[str, Any]] = []
+    bulk: list[Message] = []
     listening: list[dict[str, Any]] = []
     invitations: list[dict[str, Any]] = []
 
@@ -416,6 +418,8 @@ class Connection:
 
 def _pushed(message: Message) -> Instructions:
     """Return the instructions for a message that answers no request."""
+    if message.op == BULK:
+        return Instructions(bulk=[message])
     if message.op == NOTIFY:
         return Instructions(notifications=[message.header])
     if message.op == INVITE:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from pubsub_cluster.client.notifications import ListenKey
 from pubsub_cluster.client.transport.connection import NOTHING, Connection, Instructions
+from pubsub_cluster.protocol.messages import ALL_OWNERS
 
 # Interval between probes, which also detect a restart.
 HEARTBEAT_S = 2.0
@@ -76,9 +77,8 @@ class HeartbeatMonitor:
                 self._on_silence()
         elif silence_s >= self._timeout_s:
             self._looked_s = -math.inf  # the next wait gets a full timeout
-            raise self._connection.no_reply(
-                f"the cluster stopped responding while listening for `{self._key[0]}`"
-            )
+            whom = "all owners" if self._key[0] == ALL_OWNERS else f"`{self._key[0]}`"
+            raise self._connection.no_reply(f"the cluster stopped responding while listening for {whom}")
         if (
             now_s - self._connection.greeted_at_s < HEARTBEAT_FRACTION * HEARTBEAT_S
         ):  # only `hello` replies count

@@ -54,11 +54,11 @@ class ReorderBuffer:
         self._sent_below = self._marked = -1
         return ready
 
-    def passes(self, sequence: int) -> bool:
-        """Fast path: advance and return True if `sequence` is next with no loss. Otherwise use `take`."""
+    def passes(self, sequence: int, count: int = 1) -> bool:
+        """Fast path: advance and return True if `count` from `sequence` on are next. Otherwise use `take`."""
         if sequence != self._next or self._held or self._lost:
             return False
-        self._next = sequence + 1
+        self._next = sequence + count
         return True
 
     def take(self, notification: Notification) -> list[Notification]:

@@ -90,6 +90,7 @@ RULES: dict[str, Rule] = {
     Op.HISTORY: _OPERATOR,
     Op.TAIL: _OPERATOR,
     Op.STATUS: _OPERATOR,
+    "listen all": _SUBSCRIBER._replace(all_owners=True),
     "listen unmatched": _OPERATOR._replace(is_logged=True),
     "unlisten unmatched": _OPERATOR,
     "stats group": _CLUSTER_VIEW,
@@ -113,7 +114,8 @@ _LOCAL_ONLY = (Op.ACCOUNT, "queue watch", "queue suspend")  # not even on an ope
 
 def request_type(op: str, header: Mapping[str, Any]) -> str:
     """Return a request's key in `RULES`: its op, with its variant if that has a rule of its own."""
-    variant = "unmatched" if "unmatched" in header else header.get("action", header.get("kind"))
+    flag = "unmatched" if "unmatched" in header else "all" if "all" in header else None
+    variant = flag or header.get("action", header.get("kind"))
     return f"{op} {variant}" if isinstance(variant, str) and f"{op} {variant}" in RULES else op
 
 

@@ -7,31 +7,40 @@ and the next delivered one carries the drop count. Notifications for durable rec
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import defaultdict
+from collections.abc import Callable
 from typing import Any, TypeAlias
 
 import numpy as np
 import orjson
 
-from pubsub_cluster.coordinator.delivery.multicast.sender import Bools, GroupLocator, Multicast
+from pubsub_cluster.coordinator.delivery.multicast.sender import GroupLocator, Multicast
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
-from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listener, Listeners
+from pubsub_cluster.coordinator.notifications.listeners import (
+    NO_OWNER,
+    ListenedOwner,
+    Listener,
+    Listeners,
+    is_stream,
+)
 from pubsub_cluster.coordinator.notifications.notifications import (
     Merged,
     NotificationBatch,
     build_notifications,
+    build_stream,
 )
+from pubsub_cluster.coordinator.notifications.pushes import Runs, Source, stream_pushes
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
-from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_of, unqualified
-from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer, notify_frames
+from pubsub_cluster.language.tenants import DEFAULT_TENANT, prefix_of, tenant_of, unqualified
+from pubsub_cluster.protocol.messages import Buffer, bulk_frames, notify_frames
+from pubsub_cluster.protocol.pushes import Push, columns_of, encode_push
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-NOTIFIED_SIZE_BYTES_MAX = 32 << 20
-MATCH_SIZE_BYTES = 32
 KEEP_ALIVE_S = 30.0
-Texts: TypeAlias = dict[int, bytes]  # event JSON by event index
+_NO_ORIGIN = {"publisher": "", "batch_id": ""}
+_EMPTY = Push({}, [], [], b"", b"", b"")
+_Plan: TypeAlias = tuple[list[Listener], list[int]]  # listeners of one connection, and the run of each
 
 
 class Dispatcher:
@@ -71,9 +80,14 @@ class Dispatcher:
         return self.listeners.has_owners
 
     def listen(
-        self, identity: bytes, owner: str, now_s: float = 0.0, takes_records: bool = False
+        self,
+        identity: bytes,
+        owner: str,
+        now_s: float = 0.0,
+        takes_records: bool = False,
+        takes_bulk: bool = False,
     ) -> dict[str, Any]:
-        """Let a connection listen for an owner; return the fields of the reply.
+        """Let a connection listen for an owner or a stream; return the fields of the reply.
 
         Raises
         ------
@@ -81,12 +95,14 @@ class Dispatcher:
             The listener limit is reached, even after removing disconnected ones.
         """
         try:
-            heard = self.listeners.add(identity, owner)
+            heard = self.listeners.add(identity, owner, takes_bulk)
         except LimitError:
             self.sweep()
-            heard = self.listeners.add(identity, owner)
-        self.counters.begin(heard.number, owner)
+            heard = self.listeners.add(identity, owner, takes_bulk)
         sequence = int(self.listeners.sequences[heard.number])
+        if is_stream(owner):
+            return {"all": True, "number": heard.number, "sequence": sequence}
+        self.counters.begin(heard.number, owner)
         records = self.multicast.listens(identity, heard.number, now_s) if takes_records else None
         return {"owner": unqualified(owner), "number": heard.number, "sequence": sequence, "records": records}
 
@@ -119,9 +135,15 @@ class Dispatcher:
             self.sweep()
 
     def sweep(self) -> None:
-        """Send every listener an empty notification to detect closed connections."""
+        """Send empty pushes to detect closed connections."""
+        in_bulk = defaultdict(list)
         for listener in self.listeners:
-            self._push(listener, NO_OWNER, {"publisher": "", "batch_id": ""}, [])
+            if listener.takes_bulk:
+                in_bulk[listener.identity].append(listener)
+            else:
+                self._offer([listener], _json_frames(listener, _NO_ORIGIN, _EMPTY))
+        for listeners in in_bulk.values():
+            self._offer(listeners, [*bulk_frames(_NO_ORIGIN), encode_push(_EMPTY)])
         for notifier in self.unmatched.values():
             notifier.sweep()
 
@@ -140,116 +162,135 @@ class Dispatcher:
         Each event is encoded once. Notifications beyond `NOTIFIED_SIZE_BYTES_MAX` are dropped, and the loss
         is reported later.
         """
-        notified = build_notifications(merged, self.listeners, catalogue, owner_count)
-        if notified is None:
+        if not len(merged.rows):
             return
-        events = notified.events.tolist()
-        event_json = dict(zip(events, events_json(events), strict=True))
+        tenant, listeners = tenant_of(publisher), self.listeners
+        source = Source(catalogue, len(prefix_of(tenant)), events_json)
         fields = {"publisher": unqualified(publisher), "batch_id": batch_id}
-        gone = np.zeros(len(notified.event), np.bool_)
-        if tenant_of(publisher) == DEFAULT_TENANT:  # only its listeners read multicast
-            gone = self.multicast.send(notified, catalogue, fields, event_json, locate, self.counters)
-        self._unicast_rest(notified, gone, catalogue, fields, event_json)
+        if listeners.has_single_owners:
+            notified = build_notifications(merged, listeners, catalogue, owner_count)
+            if notified is not None:
+                source.load(notified.events.tolist())
+                # Only the default tenant's listeners read multicast.
+                self._notify_owners(notified, source, fields, locate, tenant == DEFAULT_TENANT)
+        if (stream := listeners.stream(tenant)) is not None:
+            self._notify_stream(stream, merged, source, fields)
 
-    def _unicast_rest(
+    def _notify_owners(
         self,
         notified: NotificationBatch,
-        gone: Bools,
-        catalogue: CatalogueReader,
+        source: Source,
         fields: dict[str, Any],
-        event_json: Texts,
+        locate: GroupLocator | None,
+        may_multicast: bool,
     ) -> None:
-        """Unicast the notifications that multicast did not cover."""
-        heard = gone * self.multicast.membership.joined_counts(notified.number)
-        self.sent += int(heard.sum())
-        room_bytes = NOTIFIED_SIZE_BYTES_MAX
-        chosen = np.flatnonzero(heard < self.listeners.listener_counts[notified.number])
-        sizes = _sizes(notified, catalogue, event_json) if len(chosen) else []
-        for number, entries in _by_number(notified, chosen):
-            size_bytes = sum([sizes[entry] for entry in entries])
-            fits = size_bytes <= room_bytes  # otherwise the notifications are only counted
-            body = _body(notified, entries, catalogue, event_json) if fits else [{}] * len(entries)
-            alone = [one for one, entry in zip(body, entries, strict=True) if not gone[entry]]
-            for listener in list(self.listeners.heard(number).listeners.values()):
-                has_joined = self.multicast.membership.has_joined(listener.identity, number)
-                mine = alone if has_joined else body
-                room_bytes -= size_bytes
-                if room_bytes < 0:
-                    listener.dropped += len(mine)
-                    self._count_dropped(number, len(mine))
-                elif mine:
-                    self._push(listener, number, fields, mine)
+        """Multicast where that pays, and push what it does not cover."""
+        gone = None
+        if may_multicast:
+            in_bulk = not self.listeners.json_count
+            gone = self.multicast.send(notified, source, fields, locate, self.counters, in_bulk)
+        if gone is None or not gone.any():
+            self._unicast(Runs(source, notified, np.arange(len(notified.event))), fields, None)
+            return
+        joined = self.multicast.membership.joined_counts(notified.number)
+        self.sent += int(joined[gone].sum())
+        others = self.listeners.listener_counts[notified.number] - joined
+        for has_joined, is_due in ((True, ~gone & (joined > 0)), (False, others > 0)):
+            if is_due.any():
+                self._unicast(Runs(source, notified, np.flatnonzero(is_due)), fields, has_joined)
 
-    def _push(
-        self, listener: Listener, number: int, fields: dict[str, Any], body: list[dict[str, Any]]
+    def _unicast(self, runs: Runs, fields: dict[str, Any], has_joined: bool | None) -> None:
+        """Push runs to their listeners: to all, or to those that have or have not joined multicast."""
+        heard = list(map(self.listeners.heard, runs.numbers))
+        plans = []
+        for listeners, mine in self._plan(heard, has_joined):
+            count = runs.reserve(mine)
+            self._drop(runs, listeners[count:], mine[count:])
+            if count:
+                plans.append((listeners[:count], mine[:count]))
+        if not plans:
+            return
+        head, counts = bulk_frames(fields), runs.counts
+        sent: list[int] = []
+        sent_bytes: list[int] = []
+        pushes = runs.pushes([mine for _, mine in plans], [one.name for one in heard])
+        for (listeners, mine), push in zip(plans, pushes, strict=True):
+            first = listeners[0]
+            frames = [*head, encode_push(push)] if first.takes_bulk else _json_frames(first, fields, push)
+            accepted = self._offer(listeners, frames)
+            if accepted:
+                first.dropped = 0
+                self.sent += (total := sum(push.counts))
+                size_bytes = sum(map(len, frames))
+                sent += mine
+                sent_bytes += [size_bytes * count // total for count in push.counts]
+            elif accepted is not None:
+                self._drop(runs, listeners, mine)
+        self.counters.pushed([runs.numbers[run] for run in sent], [counts[run] for run in sent], sent_bytes)
+
+    def _plan(self, heard: list[ListenedOwner], has_joined: bool | None) -> list[_Plan]:
+        """Return what goes into each push: one per connection in bulk, one per listener in JSON."""
+        in_bulk: defaultdict[bytes, _Plan] = defaultdict(lambda: ([], []))
+        in_json: list[_Plan] = []
+        membership = self.multicast.membership
+        for run, owner in enumerate(heard):
+            for identity, listener in owner.listeners.items():
+                if has_joined is not None and membership.has_joined(identity, owner.number) != has_joined:
+                    continue
+                if listener.takes_bulk:
+                    listeners, mine = in_bulk[identity]
+                    listeners.append(listener)
+                    mine.append(run)
+                else:
+                    in_json.append(([listener], [run]))
+        return [*in_bulk.values(), *in_json]
+
+    def _notify_stream(
+        self, stream: ListenedOwner, merged: Merged, source: Source, fields: dict[str, Any]
     ) -> None:
-        notified = {"owner": unqualified(listener.owner), "dropped": listener.dropped, "events": body}
-        frames = notify_frames({**notified, **fields})
+        """Push the notifications of all owners to the listeners of a stream."""
+        sequences = self.listeners.sequences
+        notified = build_stream(merged, source.catalogue, int(sequences[stream.number]))
+        sequences[stream.number] += np.uint64(len(notified.event))
+        if not (listeners := list(stream.listeners.values())):
+            return
+        source.load(notified.events.tolist())
+        head = bulk_frames({**fields, "all": True})
+        for listener, push in zip(listeners, stream_pushes(source, notified, len(listeners)), strict=True):
+            accepted = self._offer([listener], [*head, encode_push(push)]) if push.owners else False
+            if accepted is not None:
+                count = len(push.owners) if accepted else 0
+                self.sent += count
+                self.dropped += len(notified.event) - count
+
+    def _offer(self, listeners: list[Listener], frames: list[Buffer]) -> bool | None:
+        """Send to the connection of some listeners; return whether it had room, or None if it is gone."""
         try:
-            accepted = self._send(listener.identity, frames)
+            return self._send(listeners[0].identity, frames)
         except ConnectionError:  # it may have closed on purpose; if not, it reports the loss when it is back
-            self.listeners.expect_back(listener.owner, self._now_s)
-            self.unlisten(listener.identity, listener.owner)
-            return
-        if not body:
-            return
-        if accepted:
-            listener.dropped = 0
-            self.sent += len(body)
-            self.counters.unicast(number, len(body), sum(map(len, frames)))
-        else:
-            listener.dropped += len(body)
-            self._count_dropped(number, len(body))
+            for listener in listeners:
+                self.listeners.expect_back(listener.owner, self._now_s)
+                self.unlisten(listener.identity, listener.owner)
+            return None
 
-    def _count_dropped(self, number: int, notifications: int) -> None:
-        self.dropped += notifications
-        self.counters.dropped(number, notifications)
+    def _drop(self, runs: Runs, listeners: list[Listener], mine: list[int]) -> None:
+        for listener, run in zip(listeners, mine, strict=True):
+            listener.dropped += runs.counts[run]
+            self.dropped += runs.counts[run]
+            self.counters.dropped(runs.numbers[run], runs.counts[run])
 
 
-def _by_number(notified: NotificationBatch, chosen: I8) -> Iterator[tuple[int, list[int]]]:
-    """Yield each owner number with its selected entries, in order."""
-    order = chosen[np.argsort(notified.number[chosen], kind="stable")]
-    if not len(order):
-        return
-    numbers, starts = np.unique(notified.number[order], return_index=True)
-    for number, entries in zip(numbers.tolist(), np.split(order, starts[1:]), strict=True):
-        yield number, entries.tolist()
-
-
-def _body(
-    notified: NotificationBatch, entries: list[int], catalogue: CatalogueReader, event_json: Texts
-) -> list[dict[str, Any]]:
-    """Return the events of a push."""
-    body: list[dict[str, Any]] = []
-    for entry in entries:
-        event_idx = int(notified.event[entry])
-        handles, ids = _matches(notified, entry, catalogue)
-        body.append(
-            {
-                "event_index": event_idx,
-                "sequence": int(notified.sequence[entry]),
-                "handles": handles,
-                "ids": ids,
-                "event": orjson.Fragment(event_json[event_idx]),
-            }
-        )
-    return body
-
-
-def _sizes(notified: NotificationBatch, catalogue: CatalogueReader, event_json: Texts) -> list[int]:
-    """Return about how many bytes each notification takes."""
-    # Long ids count enough to keep a push within the frame that clients accept.
-    scale = REPLY_FRAME_SIZE_BYTES_MAX // NOTIFIED_SIZE_BYTES_MAX // 2
-    id_sizes = catalogue.id_sizes(notified.rows)
-    sizes = np.add.reduceat(np.maximum(id_sizes // scale, MATCH_SIZE_BYTES), notified.offsets[:-1])
-    events = notified.event.tolist()
-    return [size + len(event_json[event]) for size, event in zip(sizes.tolist(), events, strict=True)]
-
-
-def _matches(
-    notified: NotificationBatch, entry: int, catalogue: CatalogueReader
-) -> tuple[list[int], list[str]]:
-    """Return handles and ids of an entry."""
-    matches = slice(int(notified.offsets[entry]), int(notified.offsets[entry + 1]))
-    ids = [unqualified(catalogue.subscription_id(row)) for row in notified.rows[matches].tolist()]
-    return notified.handles[matches].tolist(), ids
+def _json_frames(listener: Listener, fields: dict[str, Any], push: Push) -> list[Buffer]:
+    """Return a push for a client that does not take them in bulk."""
+    events = [
+        {
+            "event_index": event_index,
+            "sequence": sequence,
+            "handles": handles,
+            "ids": ids,
+            "event": orjson.Fragment(push.events[event_index]),
+        }
+        for event_index, sequence, handles, ids in zip(*columns_of(push), strict=True)
+    ]
+    owner = unqualified(listener.owner)
+    return notify_frames({"owner": owner, "dropped": listener.dropped, "events": events, **fields})

@@ -10,6 +10,7 @@ from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
+from pubsub_cluster.coordinator.notifications.listeners import stream_of
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.tenants import DEFAULT_SCOPE
@@ -46,11 +47,14 @@ class ListenHandler:
             return Reply({})
         if "unmatched" in header:
             return self._answer_operator(identity, header, op, who.scope.tenant)
+        if "all" in header:
+            return self._answer_all(identity, header, op, stream_of(who.scope.tenant))
         owner = who.stored_owner(self._name(header.get("owner"), "owner"))
         if header.get("durable") is None and op is not Op.FORGET:
             if op is Op.LISTEN:
                 by_records = header.get("records") is True and _may_take_records(who)
-                return Reply(delivery.listen(identity, owner, time.monotonic(), by_records))
+                in_bulk = header.get("bulk") is True
+                return Reply(delivery.listen(identity, owner, time.monotonic(), by_records, in_bulk))
             delivery.unlisten(identity, owner)
             return Reply({})
         fields: dict[str, Any] | None = {}
@@ -66,20 +70,33 @@ class ListenHandler:
 
     def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op, tenant: str) -> Reply:
         """Add or remove a listener for unmatched events."""
-        others = sorted(header.keys() & {"owner", "durable", "window"})
-        if header["unmatched"] is not True or others:
-            raise ProtocolError(
-                "`unmatched` must be true and cannot be combined with `owner`, `durable` or `window`",
-                seen=others or header["unmatched"],
-            )
+        _check_flag(header, "unmatched")
         unmatched = self.delivery.unmatched_of(tenant)
         if op is Op.LISTEN:
             return Reply(unmatched.listen(identity))
         unmatched.unlisten(identity)
         return Reply({})
 
+    def _answer_all(self, identity: bytes, header: dict[str, Any], op: Op, stream: str) -> Reply:
+        """Add or remove a listener for all owners of a tenant."""
+        _check_flag(header, "all")
+        if op is Op.LISTEN:
+            return Reply(self.delivery.listen(identity, stream, takes_bulk=True))
+        self.delivery.unlisten(identity, stream)
+        return Reply({})
+
     def _name(self, value: Any, what: str) -> str:
         return check_name(value, what=what, limits=self.config.limits, error=ProtocolError)
+
+
+def _check_flag(header: dict[str, Any], flag: str) -> None:
+    """Check a field that takes the place of `owner`."""
+    others = sorted(header.keys() & {"owner", "durable", "window", "all"} - {flag})
+    if header[flag] is not True or others:
+        raise ProtocolError(
+            f"`{flag}` must be true and cannot be combined with `owner`, `durable` or `window`",
+            seen=others or header[flag],
+        )
 
 
 def _may_take_records(who: Principal) -> bool:

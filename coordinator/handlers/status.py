@@ -30,6 +30,7 @@ def greeting(resources: Resources, schema: Schema) -> dict[str, Any]:
         "life": resources.life,
         "version": PROTOCOL_VERSION,
         "requests": REQUESTS_MAX,
+        "bulk": True,
         # Outside `limits`, where released clients accept no new key.
         "values_per_event_max": limits.pop("values_per_event_max"),
         "limits": limits,

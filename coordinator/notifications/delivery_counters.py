@@ -67,7 +67,7 @@ class DeliveryCounters:
         """Assign a number, possibly a reused one, to an owner."""
         while number >= len(self._owner_of):
             self._owner_of.append(None)
-        if number >= self._columns.shape[1]:
+        while number >= self._columns.shape[1]:
             self._columns = np.concatenate([self._columns, np.zeros_like(self._columns)], axis=1)
         before = self._owner_of[number]
         if before == owner:
@@ -90,6 +90,12 @@ class DeliveryCounters:
         column = self._columns[:, number]
         column[0] += notifications
         column[2] += size_bytes
+
+    def pushed(self, numbers: list[int], notifications: list[int], size_bytes: list[int]) -> None:
+        """Count the shares of several owners in unicast messages; numbers may repeat."""
+        at = np.array(numbers, np.int64)
+        np.add.at(self._columns[0], at, np.array(notifications, np.int64))
+        np.add.at(self._columns[2], at, np.array(size_bytes, np.int64))
 
     def dropped(self, number: int, notifications: int) -> None:
         """Count notifications dropped at a full queue."""

@@ -7,6 +7,8 @@ the coordinator restarts.
 
 When a connection vanishes, its owners' notifications are still numbered for a while, so that a client that
 reconnects learns how many it has missed.
+
+The *stream* of all owners of a tenant is registered like one more owner, under a name that no client can use.
 """
 
 from __future__ import annotations
@@ -21,7 +23,8 @@ import numpy.typing as npt
 
 from pubsub_cluster.coordinator.tenant_share import check_share
 from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.tenants import tenant_of
+from pubsub_cluster.language.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.protocol.messages import ALL_OWNERS
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 LISTENERS_MAX = 10_000
@@ -34,6 +37,16 @@ _UNKNOWN = -2
 _NUMBERS_AT_FIRST = 64
 
 
+def stream_of(tenant: str) -> str:
+    """Return the name under which the stream of all owners of a tenant is registered."""
+    return prefix_of(tenant) + ALL_OWNERS
+
+
+def is_stream(owner: str) -> bool:
+    """Return whether a registered name is that of a stream."""
+    return owner.endswith(ALL_OWNERS) and owner == stream_of(tenant_of(owner))
+
+
 @dataclass(slots=True)
 class Listener:
     """One connection that listens for one owner.
@@ -42,11 +55,14 @@ class Listener:
     ----------
     dropped : int
         Notifications dropped since the last successful send.
+    takes_bulk : bool
+        Whether it gets bulk pushes rather than JSON.
     """
 
     identity: bytes
     owner: str
     dropped: int = 0
+    takes_bulk: bool = False
 
 
 @dataclass(slots=True)
@@ -55,6 +71,8 @@ class ListenedOwner:
 
     Attributes
     ----------
+    owner, name : str
+        Qualified, and as its tenant knows it.
     number : int
         Index into the arrays of `Listeners`.
     listeners : dict of bytes to Listener
@@ -62,6 +80,7 @@ class ListenedOwner:
     """
 
     owner: str
+    name: str
     number: int
     listeners: dict[bytes, Listener] = field(default_factory=dict)
 
@@ -73,6 +92,8 @@ class Listeners:
     ----------
     count : int
         Pairs of a connection and an owner.
+    json_count : int
+        Those of them that take JSON pushes.
     sequences : uint64[numbers]
         Next sequence for each owner number.
     listener_counts : int32[numbers]
@@ -87,7 +108,8 @@ class Listeners:
         self._free_numbers: deque[int] = deque()
         self._absent: dict[str, float] = {}  # owners whose connection has vanished, with when; oldest first
         self._tenant_counts: Counter[str] = Counter()
-        self.count = 0
+        self._streams: dict[str, ListenedOwner] = {}  # by tenant
+        self.count = self.json_count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
         self.is_kept = np.zeros(_NUMBERS_AT_FIRST, np.bool_)
@@ -109,13 +131,22 @@ class Listeners:
         """Whether any owner's notifications are numbered."""
         return bool(self._by_owner)
 
+    @property
+    def has_single_owners(self) -> bool:
+        """Whether any of them is not a stream."""
+        return len(self._by_owner) > len(self._streams)
+
+    def stream(self, tenant: str) -> ListenedOwner | None:
+        """Return a tenant's stream, if it has listeners, present or expected back."""
+        return self._streams.get(tenant)
+
     def heard(self, number: int) -> ListenedOwner:
         """Return the owner that has a number now."""
         found = self._by_number[number]
         assert found is not None
         return found
 
-    def add(self, identity: bytes, owner: str) -> ListenedOwner:
+    def add(self, identity: bytes, owner: str, takes_bulk: bool = False) -> ListenedOwner:
         """Register a connection as a listener for `owner`; idempotent.
 
         Raises
@@ -124,7 +155,9 @@ class Listeners:
             There are too many listeners.
         """
         heard = self._by_owner.get(owner)
-        if heard is not None and identity in heard.listeners:
+        if heard is not None and (known := heard.listeners.get(identity)) is not None:
+            self.json_count += known.takes_bulk - takes_bulk
+            known.takes_bulk = takes_bulk
             return heard
         if self.is_full:
             raise LimitError(
@@ -138,7 +171,8 @@ class Listeners:
         check_share(tenant, self._tenant_counts[tenant], free, "listeners", "Close some.", "LISTENERS_MAX")
         self._tenant_counts[tenant] += 1
         heard = heard or self._enter(owner)
-        heard.listeners[identity] = Listener(identity, owner)
+        heard.listeners[identity] = Listener(identity, owner, takes_bulk=takes_bulk)
+        self.json_count += not takes_bulk
         self.listener_counts[heard.number] += 1
         self.count += 1
         return heard
@@ -146,8 +180,9 @@ class Listeners:
     def remove(self, identity: bytes, owner: str) -> int:
         """Remove a listener; return the owner's number, or `NO_OWNER` if it was not registered."""
         heard = self._by_owner.get(owner)
-        if heard is None or heard.listeners.pop(identity, None) is None:
+        if heard is None or (listener := heard.listeners.pop(identity, None)) is None:
             return NO_OWNER
+        self.json_count -= not listener.takes_bulk
         self.listener_counts[heard.number] -= 1
         self._tenant_counts[tenant_of(owner)] -= 1
         self.count -= 1
@@ -181,14 +216,18 @@ class Listeners:
         return self._by_owner[owner].number
 
     def _enter(self, owner: str) -> ListenedOwner:
-        heard = self._by_owner[owner] = ListenedOwner(owner, self._free_number())
+        heard = self._by_owner[owner] = ListenedOwner(owner, unqualified(owner), self._free_number())
         self._by_number[heard.number] = heard
+        if is_stream(owner):
+            self._streams[tenant_of(owner)] = heard
         self._number_of_owner.fill(_UNKNOWN)
         return heard
 
     def _leave(self, heard: ListenedOwner) -> None:
         if not (heard.listeners or self.is_kept[heard.number] or heard.owner in self._absent):
             del self._by_owner[heard.owner]
+            if is_stream(heard.owner):
+                del self._streams[tenant_of(heard.owner)]
             self._by_number[heard.number] = None
             self._free_numbers.append(heard.number)
             self._number_of_owner.fill(_UNKNOWN)

@@ -10,7 +10,10 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
+from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueReader
+
+RADIX_SORT_MIN = 256
 
 
 class Merged(NamedTuple):
@@ -39,7 +42,7 @@ class NotificationBatch:
     event : int64[k]
         Index in the publication.
     number : int32[k]
-        Of the owner (`Listeners`).
+        Of the owner (`Listeners`); from `build_stream`, its index in the catalogue.
     sequence : uint64[k]
     offsets : int64[k + 1]
         Entry i has the matches ``offsets[i]`` to ``offsets[i + 1]``.
@@ -88,21 +91,37 @@ def build_notifications(
     chosen = np.flatnonzero(number != NO_OWNER)
     if not len(chosen):
         return None
-    event = (
-        np.searchsorted(merged.offsets, chosen, side="right") - 1
-        if len(merged.offsets) > 2
-        else np.zeros(len(chosen), np.int64)
-    )
-    number = number[chosen]
-    order = np.argsort(event * (1 << 32) + number, kind="stable")  # so that handles stay ascending
-    chosen, event, number = chosen[order], event[order], number[order]
-    is_first = np.ones(len(chosen), np.bool_)
-    is_first[1:] = (event[1:] != event[:-1]) | (number[1:] != number[:-1])
-    first = np.flatnonzero(is_first)
-    offsets = np.append(first, len(chosen)).astype(np.int64, copy=False)
-    event, number = event[first], number[first]
+    event, number, offsets, chosen = _by_event_and_number(merged, chosen, number.take(chosen))
     sequence = _counted(number, listeners.sequences)
     return NotificationBatch(event, number, sequence, offsets, merged.handles[chosen], merged.rows[chosen])
+
+
+def build_stream(merged: Merged, catalogue: CatalogueReader, sequence: int) -> NotificationBatch:
+    """Build the notifications of all owners, counted from `sequence`, with owner indices for numbers."""
+    owner_idx = catalogue.columns.owner.take(merged.rows)
+    event, number, offsets, chosen = _by_event_and_number(merged, np.arange(len(owner_idx)), owner_idx)
+    sequences = np.arange(sequence, sequence + len(event), dtype=np.uint64)
+    return NotificationBatch(event, number, sequences, offsets, merged.handles[chosen], merged.rows[chosen])
+
+
+def stable_order(number: I4) -> I8:
+    """Return the stable order of owner numbers."""
+    if len(number) > RADIX_SORT_MIN and number.max() < 1 << 16:
+        return number.astype(np.uint16).argsort(kind="stable")  # NumPy has a radix sort for 16 bits
+    return number.argsort(kind="stable")
+
+
+def _by_event_and_number(merged: Merged, chosen: I8, number: I4) -> tuple[I8, I4, I8, I8]:
+    """Group the chosen matches; return the groups' events, numbers and offsets, and the sorted matches."""
+    event = np.arange(len(merged.offsets) - 1).repeat(merged.offsets[1:] - merged.offsets[:-1]).take(chosen)
+    key = (event << 32) + number
+    order = key.argsort(kind="stable")  # so that handles stay ascending
+    key = key.take(order)
+    is_bound = np.ones(len(key) + 1, np.bool_)
+    np.not_equal(key[1:], key[:-1], out=is_bound[1:-1])
+    offsets = is_bound.nonzero()[0]
+    first = order.take(offsets[:-1])
+    return event.take(first), number.take(first), offsets, chosen.take(order)
 
 
 def _counted(number: npt.NDArray[np.int32], sequences: npt.NDArray[np.uint64]) -> npt.NDArray[np.uint64]:
@@ -111,10 +130,12 @@ def _counted(number: npt.NDArray[np.int32], sequences: npt.NDArray[np.uint64]) -
         alone = sequences[number]
         sequences[number] += np.uint64(1)
         return alone
-    by_number = np.argsort(number, kind="stable")
-    numbers, start, count = np.unique(number[by_number], return_index=True, return_counts=True)
-    place = np.arange(len(number)) - np.repeat(start, count)
+    order = stable_order(number)
+    ordered = number.take(order)
+    start = np.flatnonzero(np.diff(ordered, prepend=-1))
+    numbers, count = ordered.take(start), np.diff(start, append=len(number))
+    place = np.arange(len(number)) - start.repeat(count)
     sequence = np.empty(len(number), np.uint64)
-    sequence[by_number] = np.repeat(sequences[numbers], count) + place.astype(np.uint64)
+    sequence[order] = sequences.take(numbers).repeat(count) + place.astype(np.uint64)
     sequences[numbers] += count.astype(np.uint64)
     return sequence

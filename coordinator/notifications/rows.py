@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import pairwise
-from typing import TypeVar
 
 import numpy as np
 
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.protocol.blocks import Row
+from pubsub_cluster.protocol.pushes import grouped, split_text
 from pubsub_cluster.shm.catalogue import CatalogueReader
-
-_Item = TypeVar("_Item")
 
 
 def build_rows(
@@ -34,8 +31,9 @@ def build_rows(
         Size of the tenant's prefix in ids.
     """
     bounds = offsets.tolist()
-    handles = _grouped(catalogue.columns.handle.take(rows).tolist(), bounds)
-    ids = _grouped(_split(*catalogue.subscription_ids(rows, skip_bytes)), bounds)
+    handles = grouped(catalogue.columns.handle.take(rows).tolist(), bounds)
+    id_offsets, text = catalogue.subscription_ids(rows, skip_bytes)
+    ids = grouped(split_text(id_offsets.tolist(), text), bounds)
     return list(map(Row, event.tolist(), owners, handles, ids))
 
 
@@ -47,19 +45,4 @@ def owner_names(catalogue: CatalogueReader, owner_idx: I4, skip_bytes: int = 0) 
     offsets = np.zeros(len(owner_idx) + 1, np.int64)
     np.cumsum(sizes, out=offsets[1:])
     text = columns.heap.take(np.repeat(start - offsets[:-1], sizes) + np.arange(offsets[-1]))
-    return _split(offsets, text.tobytes())
-
-
-def _split(offsets: I8, text: bytes) -> list[str]:
-    bounds = pairwise(offsets.tolist())
-    if not text.isascii():
-        return [text[first:stop].decode() for first, stop in bounds]
-    decoded = text.decode()
-    return [decoded[first:stop] for first, stop in bounds]
-
-
-def _grouped(items: list[_Item], bounds: list[int]) -> Iterable[tuple[_Item, ...]]:
-    if len(items) == len(bounds) - 1:  # one match each
-        return zip(items)
-    whole = tuple(items)
-    return [whole[first:stop] for first, stop in pairwise(bounds)]
+    return split_text(offsets.tolist(), text.tobytes())

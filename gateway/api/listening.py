@@ -14,6 +14,7 @@ import secrets
 import time
 import weakref
 import zlib
+from functools import partial
 
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
@@ -22,6 +23,7 @@ from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, gap_event, pr
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.callers import Caller
 from pubsub_cluster.language.errors import BusyError, CallerError, PubSubError
+from pubsub_cluster.protocol.messages import ALL_OWNERS
 
 FEEDS_MAX = 2_048
 ALL_FEEDS_BYTES_MAX = 128 << 20
@@ -35,19 +37,21 @@ class Feeds:
 
     def __init__(self) -> None:
         self._all: weakref.WeakSet[Feed] = weakref.WeakSet()  # also closed ones that are still being read
-        self._live: dict[tuple[Caller, str], Feed] = {}
+        self._live: dict[tuple[Caller, str | None], Feed] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._opening = asyncio.Lock()
         self._unchecked_bytes = 0
         metrics.BUFFERED.labels("notifications").set_function(self._size_bytes)
 
-    async def live(self, caller: Caller, owner: str) -> Feed:
-        """Return the caller's feed of an owner's notifications."""
+    async def live(self, caller: Caller, owner: str | None) -> Feed:
+        """Return the caller's feed of an owner's notifications; None stands for all owners."""
         async with self._opening:  # a second listener would replace the first
             feed = self._live.get((caller, owner))
             if feed is None:
                 self._check_room()
-                listener = await caller.listening_client.listen(owner, timeout_s=POLL_S)
+                client = caller.listening_client
+                listen = client.listen_all if owner is None else partial(client.listen, owner)
+                listener = await listen(timeout_s=POLL_S)
                 feed = self._live[caller, owner] = self._start(caller, listener, secrets.token_hex(6))
             feed.read_at_s = time.monotonic()
             return feed
@@ -99,7 +103,7 @@ class Feeds:
         finally:
             feed.close()
             if not feed.is_durable:
-                del self._live[caller, listener.owner]
+                del self._live[caller, None if listener.owner == ALL_OWNERS else listener.owner]
             caller.use_count -= 1
             await listener.close()
 

@@ -12,7 +12,7 @@ from starlette.types import Send
 
 from pubsub_cluster.gateway.api import listening
 from pubsub_cluster.gateway.http.callers import CurrentCaller
-from pubsub_cluster.language.errors import UnknownIdError
+from pubsub_cluster.language.errors import CallerError, UnknownIdError
 from pubsub_cluster.protocol.messages import WINDOW_DEFAULT
 
 WINDOW_MAX = 10_000
@@ -42,7 +42,10 @@ class EventStream(StreamingResponse):
 async def listen(
     request: Request,
     caller: CurrentCaller,
-    owner: Name,
+    owner: Annotated[str, Query(min_length=1, description="Required unless `all` is true.")] = "",
+    all_owners: Annotated[
+        bool, Query(alias="all", description="Listen live for all owners of the tenant.")
+    ] = False,
     durable: Annotated[
         str, Query(min_length=1, description="A durable receiver, created on first use.")
     ] = "",
@@ -53,9 +56,14 @@ async def listen(
 
     For a durable receiver that header also acknowledges, and the stream ends after `window` notifications.
     """
+    if bool(owner) == all_owners or (all_owners and durable):
+        raise CallerError(
+            "give either `owner` or `all=true`; `durable` requires `owner`",
+            remedy="To receive the notifications of all owners durably, use a queue.",
+        )
     feeds: listening.Feeds = request.app.state.feeds
     if not durable:
-        feed = await feeds.live(caller, owner)
+        feed = await feeds.live(caller, owner or None)
         return EventStream(feed.read(feed.position_after(last_event_id) if last_event_id else feed.end))
     if last_event_id:
         await listening.acknowledge(caller, owner, durable, last_event_id)

@@ -180,6 +180,14 @@ def test_listen_prints_notifications_and_ends_with_ctrl_c(data_dir: Path) -> Non
         out, err = listener.communicate(timeout=TIMEOUT_S)
         assert listener.returncode == 130
         assert (out, err) == ("", "Stopped.\n")
+        everyone = ("listen", "--all", "--count", "1", "--idle", "60", *data)
+        with subprocess.Popen(
+            [sys.executable, "-m", "pubsub_cluster.cli", *everyone],
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT,
+        ) as listener:  # fmt: skip
+            assert "Listening for all owners" in listener.stderr.readline()
+            run("publish", "-", *data, text='{"price": 13}\n')
+            assert "[0] -> ann: dear (handle" in listener.communicate(timeout=TIMEOUT_S)[0]
         durable = ("listen", "ann", "--durable", "mailer", "--idle", "0.1", "--json", *data)
         run(*durable)
         run("publish", "-", *data, text='{"price": 12}\n')

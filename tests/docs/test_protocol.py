@@ -77,6 +77,11 @@ def test_push_fields_are_those_of_the_code() -> None:
     assert {name for row in rows for name in names(row[0])} == protocol.NOTIFY_FIELDS | {"op"}
 
 
+def test_bulk_push_fields_are_those_of_the_code() -> None:
+    rows = table(section("### Bulk pushes"))
+    assert {name for row in rows for name in names(row[0])} == protocol.BULK_FIELDS | {"op"}
+
+
 def test_fields_of_an_invitation_are_those_of_the_code() -> None:
     rows = table(section("### records"))
     assert {name for row in rows for name in names(row[0])} == protocol.INVITE_FIELDS | {"op"}

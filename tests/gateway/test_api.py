@@ -202,6 +202,9 @@ def test_bad_requests(http: httpx.Client) -> None:
         ("POST /v1/subscriptions", b"[1,", 400),
         ("POST /v1/explain", b'{"event": {}}', 422),
         ("GET /v1/notifications?owner=ann&durabel=x", None, 422),
+        ("GET /v1/notifications", None, 422),
+        ("GET /v1/notifications?all=true&owner=ann", None, 422),
+        ("GET /v1/notifications?all=true&durable=d", None, 422),
         ("GET /v1/events", None, 405),
         ("GET /v2", None, 404),
     ]:
@@ -252,6 +255,7 @@ def test_roles_owners_and_tenants(served: Cluster, http: httpx.Client) -> None:
             publish(bob, 1, key="k"),
             put(bob, "s"),
             bob.get("/v1/notifications?owner=ann"),
+            bob.get("/v1/notifications?all=true"),
             outsider.post("/v1/resize", json={"shards": 2}),
             outsider.get("/v1/tune"),
         ):
@@ -299,6 +303,15 @@ def test_live_streams_share_and_resume(http: httpx.Client) -> None:
     for last_id, expected in ((ready.id, [1, 2, 3]), (first.id, [2, 3])):
         with listening(http, last_id, owner="ann") as events:
             assert [event.data["event"]["n"] for event in islice(events, 1, 1 + len(expected))] == expected
+
+
+def test_one_stream_has_all_owners(http: httpx.Client) -> None:
+    put(http, "a", "n = 1", owner="ann")
+    put(http, "b", "n = 2", owner="*")
+    with listening(http, all=True) as everyone, listening(http, owner="*") as star:
+        publish(http, 1, 2)
+        assert [event.data["owner"] for event in islice(everyone, 1, 3)] == ["ann", "*"]
+        assert [event.data["ids"] for event in islice(star, 1, 2)] == [["b"]]
 
 
 def test_durable_streams_acknowledge_only_returned_ids(http: httpx.Client) -> None:

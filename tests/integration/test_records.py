@@ -39,7 +39,13 @@ def cluster() -> Iterator[Cluster]:
             [{"expr": f"x >= {owner}", "owner": f"o{owner}", "id": f"s{owner}"} for owner in range(OWNERS)]
         )
         assert all(not isinstance(one, Exception) for one in made)
+        prefer_records(client)
         yield running
+
+
+def prefer_records(client: Client) -> None:
+    """By default, one connection that listens for all these owners would get pushes."""
+    client.tune_set("multicast_threshold", 0.9)
 
 
 def wait_until(condition: Callable[[], bool], listener: Listener) -> None:
@@ -158,6 +164,7 @@ def test_a_restart_is_survived(tmp_data_dir: Path) -> None:
             press.publish([{"x": 1}], batch_id="first")
             assert [take(one, 1)[0].batch_id for one in listeners] == ["first"] * FEW
         with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:
+            prefer_records(press)
             wait_until(joined(cluster, FEW), listeners[0])
             press.publish([{"x": 1}], batch_id="second")
             assert [take(one, 1)[0].batch_id for one in listeners] == ["second"] * FEW
@@ -169,6 +176,7 @@ def test_a_client_by_tcp_takes_records_from_the_next_port(tmp_data_dir: Path) ->
     with Cluster(tmp_data_dir, listen=endpoint, pin=False) as cluster, cluster.client() as press:
         for owner in range(FEW):
             press.subscribe("x > 0", owner=f"o{owner}", id=f"s{owner}")
+        prefer_records(press)
         with Client(endpoint=endpoint, notified_by="pubsub") as ears:
             listeners = [ears.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(FEW)]
             wait_until(joined(cluster, FEW), listeners[0])

@@ -11,6 +11,9 @@ The operator sets t, or it is derived from measured costs. With s of m members i
 u, and multicast costs g plus w for each of the m - s unwanted receipts. Multicast therefore wins when s * (u
 + w) >= g + m * w. A wanted receipt costs the same either way.
 
+A bulk push carries all of a publication's notifications for one connection. They share its u, so multicast
+seldom wins for a batch, or where few connections listen for many owners.
+
 Groups can be stale. An interested owner outside the group is notified by unicast and does not count in s.
 """
 
@@ -49,6 +52,8 @@ class DeliveryCosts(NamedTuple):
 
 DEFAULT_COSTS = DeliveryCosts()
 """A measurement on a 2.3 GHz Xeon."""
+RUN_COST, ROW_COST = 0.1, 0.025
+"""What each owner and each notification add to a bulk push, as fractions of u."""
 
 
 class MulticastRule(NamedTuple):
@@ -63,6 +68,14 @@ class MulticastRule(NamedTuple):
 
     threshold: float | None = None
     costs: DeliveryCosts = DEFAULT_COSTS
+
+    def beside_bulk(self, notification_count: int, owner_count: int, connection_count: int) -> MulticastRule:
+        """Return the rule for a publication that would otherwise go to its connections in bulk pushes."""
+        if self.threshold is not None:
+            return self
+        pushes, runs = min(connection_count, notification_count), min(owner_count, notification_count)
+        share = min(1.0, (pushes + RUN_COST * runs) / notification_count + ROW_COST)
+        return MulticastRule(None, self.costs._replace(unicast_ns=self.costs.unicast_ns * share))
 
     def least(self, members: I8) -> npt.NDArray[np.float64]:
         """Return the minimum number of interested members for each group size."""

@@ -32,6 +32,7 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
 )
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
+from pubsub_cluster.coordinator.notifications.pushes import Source
 from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.protocol.messages import Buffer, invite_frames
@@ -139,40 +140,45 @@ class Multicast:
             self._members_revision = membership.revision
         return self._members
 
-    def _least_interested(self) -> float:
+    def _least_interested(self, rule: MulticastRule) -> float:
         """Return the fewest interested owners that justify looking up an event's cell."""
-        key = self.membership.revision, self.rule
+        key = self.membership.revision, rule
         if self._least[0] != key:
-            self._least = key, least_interested(self.members, self.rule)
+            self._least = key, least_interested(self.members, rule)
         return self._least[1]
 
     def send(
         self,
         notified: NotificationBatch,
-        catalogue: CatalogueReader,
+        source: Source,
         fields: dict[str, Any],
-        event_json: dict[int, bytes],
         locate: GroupLocator | None,
         counters: DeliveryCounters,
+        in_bulk: bool,
     ) -> Bools:
         """Multicast where worthwhile; return a mask of the notifications sent, bool[k].
 
         Parameters
         ----------
         notified : NotificationBatch
-        catalogue : CatalogueReader
+        source : Source
+            With the notified events loaded.
         fields : dict
             Header fields of each record: ``publisher`` and ``batch_id``.
-        event_json : dict of int to bytes
-            By event.
         locate : GroupLocator or None
             None: there are no groups.
         counters : DeliveryCounters
+        in_bulk : bool
+            Whether the alternative is bulk pushes, whose cost the notifications of a connection share.
         """
         gone = np.zeros(len(notified.event), np.bool_)
         if self.broadcast is None or not self.members.size[EVERYBODY]:
             return gone
-        least = self._least_interested()
+        rule = self.rule
+        if in_bulk:
+            owner_count = int(self.members.size[EVERYBODY])
+            rule = rule.beside_bulk(len(notified.event), owner_count, self.membership.connection_count)
+        least = self._least_interested(rule)
         first = notified.starts
         last = np.append(first[1:], len(notified.event))
         events, interested = notified.event[first], last - first
@@ -185,7 +191,7 @@ class Multicast:
             joined = notified.counts(self.members.holds(EVERYBODY, notified.number))
             worthy = worthy[joined[worthy] < self.members.size[EVERYBODY]]
             groups[worthy] = locate(events[worthy].tolist()) if len(worthy) else UNICAST
-        ways = decide(notified, self.members, groups, self.rule)
+        ways = decide(notified, self.members, groups, rule)
         counters.of_generation(self.membership.current.number)
         for place in np.flatnonzero(ways != UNICAST).tolist():
             group = int(ways[place])
@@ -193,8 +199,8 @@ class Multicast:
             entries = np.arange(first[place], last[place])
             entries = entries[self.members.holds(group, notified.number[entries])]
             event_idx = int(events[place])
-            head = {**fields, "event_index": event_idx, "event": orjson.Fragment(event_json[event_idx])}
-            pieces = encode_record(head, record_columns(notified, entries, catalogue))
+            head = {**fields, "event_index": event_idx, "event": orjson.Fragment(source.texts[event_idx])}
+            pieces = encode_record(head, record_columns(notified, entries, source.catalogue))
             try:
                 self.broadcast.send(pieces, self.membership.current.number, group)
             except LimitError:

@@ -60,6 +60,7 @@ REQUESTS = {
     "history": ("o", {}),
     "tail": ("o", {}),
     "status": ("o", {}),
+    "listen all": ("s", {"all": True}),
     "listen unmatched": ("o", {"unmatched": True}),
     "unlisten unmatched": ("o", {"unmatched": True}),
     "stats group": ("O", {"kind": "group"}),
@@ -143,7 +144,7 @@ def test_each_role_may_send_exactly_its_requests(login, role, tenant):
     }
     assert permitted(login(tenant, [role])) == allowed
     for_operators = {name for name, (who, _) in REQUESTS.items() if who in ("o", "O")}
-    assert permitted(login(tenant, [role], owner="nobody")) == allowed - for_operators
+    assert permitted(login(tenant, [role], owner="nobody")) == allowed - for_operators - {"listen all"}
 
 
 @pytest.mark.parametrize("action", ["account_revoke", "account_rotate"])
@@ -223,7 +224,10 @@ def test_tenants_with_the_same_names_see_only_their_own(login):
     for number, client in enumerate(clients):
         client.subscribe(f"{name} <= {number + 5}", id=name, owner=name, metadata={"of": number})
         listeners.append([client.listen(name, durable=one, timeout_s=TIMEOUT_S) for one in (None, "d")])
-        listeners[-1].append(client.listen_unmatched(timeout_s=TIMEOUT_S))
+        listeners[-1] += [
+            client.listen_unmatched(timeout_s=TIMEOUT_S),
+            client.listen_all(timeout_s=TIMEOUT_S),
+        ]
     until_us = int((time.time() + 600) * 1e6)
     for number, client in enumerate(clients):
         events = [{name: number, "by": f"<{number}>"}, {"by": f"<{number}>"}]
@@ -231,9 +235,10 @@ def test_tenants_with_the_same_names_see_only_their_own(login):
     for number, client in enumerate(clients):
         heard = [next(iter(listener)) for listener in listeners[number]]
         assert [(one.event["by"], one.publisher, list(one.ids)) for one in heard] == [
-            (f"<{number}>", "p", ids) for ids in ([name], [name], [])
+            (f"<{number}>", "p", ids) for ids in ([name], [name], [], [name])
         ]
-        assert [listener.queued_count for listener in listeners[number]] == [0, 0, 0]
+        assert heard[-1].owner == name
+        assert [listener.queued_count for listener in listeners[number]] == [0, 0, 0, 0]
         assert [one.id for one in client.subscriptions()] == [name]
         (described,) = client.describe_many([name])
         assert (described["owner"], described["metadata"]) == (name, {"of": number})

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.delivery.dispatcher import NOTIFIED_SIZE_BYTES_MAX, Dispatcher
+from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.sender import record_columns
 from pubsub_cluster.coordinator.notifications import listeners as listeners_module
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
@@ -21,12 +21,16 @@ from pubsub_cluster.coordinator.notifications.notifications import (
     NotificationBatch,
     build_notifications,
 )
+from pubsub_cluster.coordinator.notifications.pushes import NOTIFIED_SIZE_BYTES_MAX
 
 OWNERS = 6
 
 
 class Columns:
-    """The one column that is looked at."""
+    """The columns of owners; there are at most ten."""
+
+    heap = np.frombuffer("".join(f"o{owner}" for owner in range(10)).encode(), np.uint8)
+    owner_name_start, owner_name_size = np.arange(0, 20, 2), np.full(10, 2, np.int32)
 
     def __init__(self, owner: Any) -> None:
         self.owner = owner
@@ -49,7 +53,7 @@ class Rows:
     def subscription_id(self, row: int) -> str:
         return f"s{row}"
 
-    def subscription_ids(self, rows: Any) -> tuple[Any, bytes]:
+    def subscription_ids(self, rows: Any, skip_bytes: int = 0) -> tuple[Any, bytes]:
         ids = [f"s{row}".encode() for row in rows.tolist()]
         return np.cumsum([0, *map(len, ids)]), b"".join(ids)
 

@@ -12,12 +12,17 @@ from collections import deque
 from typing import Any
 
 import numpy as np
-import orjson
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from pubsub_cluster.client.notifications import head_of, notifications_from_push, notifications_from_record
+from pubsub_cluster.client.notifications import (
+    head_of,
+    notifications_from_bulk,
+    notifications_from_push,
+    notifications_from_record,
+)
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
@@ -27,6 +32,7 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
     GroupGeneration,
 )
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.protocol.messages import Message, parse_message
 from pubsub_cluster.protocol.multicast import Record
 from tests.coordinator.delivery.test_dispatcher import Rows, merged_of
 
@@ -41,14 +47,6 @@ EVENTS = st.lists(
     max_size=3,
 )
 Told = tuple[str, int]  # batch, event
-
-
-class Catalogue(Rows):
-    """The same with the ids of many rows at once."""
-
-    def subscription_ids(self, rows: Any) -> tuple[Any, bytes]:
-        ids = [f"s{row}".encode() for row in rows]
-        return np.cumsum([0, *map(len, ids)]).astype(np.int64), b"".join(ids)
 
 
 class Ring:
@@ -84,7 +82,7 @@ class Ear:
 
     def __init__(self, number: int) -> None:
         self.identity = b"c%d" % number
-        self.pushes: deque[dict[str, Any]] = deque()
+        self.pushes: deque[Message] = deque()
         self.records: deque[bytes] = deque()
         self.topics: dict[int, set[tuple[int, int]]] = {}
         self.tokens: dict[int, bytes] = {}
@@ -109,7 +107,7 @@ class Delivering(RuleBasedStateMachine):
         wire: Any = Wire(self.ears)
         self.multicast = Multicast(self.send, lambda _life: wire)
         self.desk = Dispatcher(self.send, self.multicast)
-        self.catalogue: Any = Catalogue([row // ROWS_OF_OWNER for row in range(OWNERS * ROWS_OF_OWNER)])
+        self.catalogue: Any = Rows([row // ROWS_OF_OWNER for row in range(OWNERS * ROWS_OF_OWNER)])
         self.now_s = 0.0
         self.batches = self.generations = 0
 
@@ -133,7 +131,7 @@ class Delivering(RuleBasedStateMachine):
     def send(self, identity: bytes, frames: list[Any]) -> bool:
         ear = self.ears[int(identity[1:])]
         if not ear.is_full:
-            ear.pushes.append(orjson.loads(frames[1]))
+            ear.pushes.append(parse_message(frames))
         return not ear.is_full
 
     @rule(connection=CONNECTION, owner=OWNER)
@@ -141,7 +139,7 @@ class Delivering(RuleBasedStateMachine):
         ear, name = self.ears[connection], f"o{owner}"
         if name in ear.orderings:
             return
-        reply = self.desk.listen(ear.identity, name, self.now_s, takes_records=connection > 0)
+        reply = self.desk.listen(ear.identity, name, self.now_s, connection > 0, takes_bulk=connection != 1)
         ear.orderings[name] = ReorderBuffer(has_two_paths=connection > 0)
         ear.heard[name], ear.expected[name], ear.begun[name] = [], [], reply["sequence"]
         ear.numbers[reply["number"]] = name
@@ -238,12 +236,16 @@ class Delivering(RuleBasedStateMachine):
                 passes = ordering.passes(told.sequence)
                 ear.take(told.owner, [told] if passes else ordering.take(told))
 
-    def read_push(self, ear: Ear, header: dict[str, Any]) -> None:
-        if header["op"] == "invite":
-            self.join(ear, header)
-        elif header["owner"] in ear.orderings:
-            for told in notifications_from_push(header):
-                ear.take(header["owner"], ear.orderings[header["owner"]].take(told))
+    def read_push(self, ear: Ear, message: Message) -> None:
+        if message.op == "invite":
+            self.join(ear, message.header)
+            return
+        in_bulk = message.op == "bulk"
+        for told in (
+            notifications_from_bulk(message)[1] if in_bulk else notifications_from_push(message.header)
+        ):
+            if told.owner in ear.orderings and told.sequence >= ear.begun[told.owner]:
+                ear.take(told.owner, ear.orderings[told.owner].take(told))
 
     def join(self, ear: Ear, header: dict[str, Any]) -> None:
         generation, token = header["generation"], bytes.fromhex(header["token"])
@@ -293,3 +295,28 @@ def test_an_invitation_that_found_no_room_is_repeated() -> None:
     assert not machine.multicast.membership.has_joined(b"c1", 0)
     machine.settle()
     assert machine.multicast.membership.has_joined(b"c1", 0)
+
+
+@pytest.mark.parametrize(
+    ("connection_count", "event_count", "in_bulk", "record_count"),
+    [(10, 1, True, 1), (1, 1, True, 0), (10, 100, True, 0), (1, 1, False, 1)],
+)
+def test_by_default_records_are_used_only_where_they_cost_less_than_pushes(
+    connection_count: int, event_count: int, in_bulk: bool, record_count: int
+) -> None:
+    tokens, wire = [], Wire([])
+
+    def send(_identity: bytes, frames: list[Any]) -> bool:
+        tokens.append(parse_message(frames).header.get("token"))
+        return True
+
+    multicast = Multicast(send, lambda _life: wire)
+    dispatcher = Dispatcher(send, multicast)
+    for owner in range(10):
+        dispatcher.listen(b"c%d" % (owner % connection_count), f"o{owner}", 0.0, True, in_bulk)
+    multicast.tick(INVITE_AFTER_S)
+    for token in tokens:
+        multicast.membership.token_seen(bytes.fromhex(token))
+    matches = merged_of([list(range(10))] * event_count)
+    dispatcher.notify(matches, Rows(list(range(10))), 10, "p", "b", lambda idxs: [b"{}" for _ in idxs])
+    assert (multicast.tally.sent, dispatcher.sent) == (record_count, 10 * event_count)
