@@ -38,6 +38,27 @@ class Metric(NamedTuple):
     scale: float = 1.0
 
 
+QUEUE_FIGURES = (
+    ("backlog", "Unsettled notifications, without dead letters", "backlog"),
+    ("oldest_age_seconds", "Age of the oldest unsettled notification", "oldest_age_s"),
+    ("leased", "Notifications that consumers hold", "leased"),
+    ("dead_letters", "Notifications that have used up their attempts", "dead_letters"),
+    ("bytes", "Bytes of stored notifications", "size_bytes"),
+    ("consumers", "Connections that have received in the last minute", "consumers"),
+    ("suspended", "Suspended webhooks", "suspended"),
+    ("queued_total", "Notifications queued", "queued"),
+    ("delivered_total", "Deliveries, including repeated ones", "delivered"),
+    ("acknowledged_total", "Notifications acknowledged", "acknowledged"),
+    ("failed_total", "Deliveries that failed", "failed"),
+    ("refused_total", "Publications refused by a full queue", "refused"),
+)
+QUEUE_TOTALS = tuple(
+    Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES
+)
+QUEUE_METRICS = (
+    *(Metric(f"queue_{name}", f"{text}, by queue", (key,)) for name, text, key in QUEUE_FIGURES),
+    Metric("queue_dropped_total", "Notifications dropped, by queue", ("dropped",)),
+)
 METRICS = (
     Metric("uptime_seconds", "Seconds since the coordinator started", ("uptime_s",)),
     Metric("subscriptions", "Live subscriptions", ("subscriptions",)),
@@ -68,6 +89,7 @@ METRICS = (
             ("generations", "Generations published"),
         )
     ),
+    Metric("queues", "Queues", ("delivery_queues", "count")),
     Metric("durable_receivers", "Durable receivers", ("durable_receivers", "count")),
     Metric(
         "durable_waiting",
@@ -76,7 +98,9 @@ METRICS = (
     ),
     Metric("durable_bytes", "Bytes kept for durable receivers", ("durable_receivers", "size_bytes")),
     Metric(
-        "durable_dropped_total", "Records dropped for durable receivers", ("durable_receivers", "dropped")
+        "durable_dropped_total",
+        "Notifications dropped from queues and durable receivers",
+        ("durable_receivers", "dropped"),
     ),
     Metric(
         "notifications_missed_total", "Losses that live listeners have reported", ("notifications_missed",)
@@ -155,6 +179,8 @@ class StatusCollector(Collector):
         )
         queues = status.get("queues", {})
         yield from _family(QUEUE_DEPTH, [({"queue": name}, depth) for name, depth in queues.items()])
+        if "delivery_queues" in status:
+            yield from _delivery_queues(status["delivery_queues"])
         yield from _family(GATEWAY_RESTARTS, [({}, status)])
         for request, histogram in status.get("latency", {}).items():
             yield _latency(request, histogram)
@@ -165,6 +191,21 @@ def exposition(status: dict[str, Any]) -> str:
     registry = CollectorRegistry()
     registry.register(StatusCollector(status))
     return generate_latest(registry).decode()
+
+
+def _delivery_queues(totals: dict[str, Any]) -> Iterator[Family]:
+    """Yield the totals, and series for the queues in the status, which lists a bounded number."""
+    for metric in QUEUE_TOTALS:
+        yield from _family(metric, [({}, totals | {"oldest_age_s": totals["oldest_age_s"] or 0})])
+    queues = [
+        (
+            {"tenant": one["tenant"], "queue": one["name"]},
+            one | {"oldest_age_s": one["oldest_age_s"] or 0, "suspended": bool(one["suspended"])},
+        )
+        for one in totals["queues"]
+    ]
+    for metric in QUEUE_METRICS:
+        yield from _family(metric, queues)
 
 
 def _latency(request: str, histogram: dict[str, Any]) -> Family:

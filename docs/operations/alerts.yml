@@ -27,7 +27,24 @@ groups:
       - alert: PubSubClusterDurableNotificationsDropped
         expr: increase(pubsub_cluster_durable_dropped_total[5m]) > 0
         labels: {severity: critical}
-        annotations: {summary: "A durable receiver's queue is full and drops its oldest notifications."}
+        annotations: {summary: "A queue or durable receiver is full and drops its oldest notifications."}
+      - alert: PubSubClusterQueueRefusing
+        expr: increase(pubsub_cluster_queues_refused_total[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A queue is full and refuses publications; see `pubsub-cluster queue list`."}
+      - alert: PubSubClusterQueueStalled
+        expr: pubsub_cluster_queues_oldest_age_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A notification has waited for over an hour; its consumer or webhook may be down."}
+      - alert: PubSubClusterDeadLetters
+        expr: pubsub_cluster_queues_dead_letters > 0
+        labels: {severity: warning}
+        annotations: {summary: "Notifications have used up their attempts; see `pubsub-cluster queue dead`."}
+      - alert: PubSubClusterWebhookSuspended
+        expr: pubsub_cluster_queues_suspended > 0
+        labels: {severity: warning}
+        annotations: {summary: "A webhook gets no requests until `pubsub-cluster queue resume`."}
       - alert: PubSubClusterLiveNotificationsLost
         expr: >-
           increase(pubsub_cluster_notifications_dropped_total[5m]) > 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -78,6 +78,15 @@ class Consumed:
             del self.seen_s[next(iter(self.seen_s))]
         return len(self.seen_s)
 
+    def totals(self) -> dict[str, int]:
+        """Return the counts of notifications since the start."""
+        return {
+            "queued": self.queued.total,
+            "delivered": self.delivered,
+            "acknowledged": self.acknowledged.total,
+            "failed": self.leases.failed_count,
+        }
+
     def failed(self, message: str) -> None:
         """Remember why a delivery failed."""
         self.last_error = {"at": time.time_ns() // 1_000, "message": message[:ERROR_LENGTH_MAX]}
@@ -116,6 +125,7 @@ class Consumers:
         self._ready: dict[Consumed, None] = {}
         self._reading: dict[Consumed, None] = {}
         self._gatherings: list[_Gathering] = []
+        self.removed_totals: dict[str, Counter[str]] = defaultdict(Counter)  # of deleted queues, by tenant
 
     @property
     def busy(self) -> bool:
@@ -138,6 +148,7 @@ class Consumers:
         if (consumed := self._consumed.pop(queue, None)) is not None:
             self._fail_waiters(consumed, error)
             self._active.pop(consumed, None)
+            self.removed_totals[queue.tenant].update(consumed.totals())
 
     # ---- requests ------------------------------------------------------------------------------
 

@@ -35,10 +35,7 @@ def describe(
         "oldest_age_s": _oldest_age_s(durable, queue, now_s),
         "consumers": consumed.consumer_count(now_s),
         "dropped": queue.dropped,
-        "queued": consumed.queued.total,
-        "delivered": consumed.delivered,
-        "acknowledged": consumed.acknowledged.total,
-        "failed": consumed.leases.failed_count,
+        **consumed.totals(),
         "refused": consumed.refused,
         "queued_per_s": round(consumed.queued.per_s(now_s), 2),
         "acknowledged_per_s": round(consumed.acknowledged.per_s(now_s), 2),
@@ -52,8 +49,17 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
     queues = [one for one in chosen if one.is_open and one.definition is not None]
     ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in queues if one.waiting_count > one.dead_count]
     largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspended), one.waiting_count))
+    consumed = [durable.consumers.of(one) for one in queues]
+    # Deleted queues count too: a total that falls would look like a restart to Prometheus.
+    totals = [one for name, one in durable.consumers.removed_totals.items() if tenant in (None, name)]
+    counts = [*totals, *(one.totals() for one in consumed)]
     return {
         "count": len(queues),
+        "suspended": sum(one.defined.suspended is not None for one in queues),
+        "leased": sum(one.leases.leased_count for one in consumed),
+        "consumers": sum(one.consumer_count(now_s) for one in consumed),
+        "size_bytes": sum(one.size_bytes for one in queues),
+        **{key: sum(one[key] for one in counts) for key in ("queued", "delivered", "acknowledged", "failed")},
         "backlog": sum(one.waiting_count - one.dead_count for one in queues),
         "dead_letters": sum(one.dead_count for one in queues),
         "dropped": sum(one.dropped for one in queues),
