@@ -14,7 +14,7 @@ from pydantic import Field
 
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
-from pubsub_cluster.gateway.console import expression_text, listing
+from pubsub_cluster.gateway.console import expression_text, listing, queues
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.language.errors import PubSubError
@@ -70,6 +70,20 @@ async def console_search(caller: CurrentCaller, query: str = "", after: Cursor =
 async def console_most_matched(caller: CurrentCaller) -> dict[str, Any]:
     """Return the subscriptions with the most matches."""
     return await listing.most_matched(caller.client, await caller.limits())
+
+
+@router.get("/queues")
+async def console_queues(
+    caller: CurrentCaller, query: str = "", order: queues.Order = "attention"
+) -> dict[str, Any]:
+    """Return the totals of all queues, and the first ones in an order."""
+    return await queues.overview(caller.client, query, order)
+
+
+@router.get("/queue")
+async def console_queue(caller: CurrentCaller, name: str, after: Cursor = 0) -> dict[str, Any]:
+    """Return a queue and a page of its dead letters."""
+    return await queues.details(caller.client, name, after)
 
 
 @router.get("/draft")

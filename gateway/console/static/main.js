@@ -4,6 +4,7 @@
 import { get, poll, send, session } from "./api.js";
 import { element, errorNotice, fill } from "./dom.js";
 import { overview } from "./views/overview.js";
+import { queues } from "./views/queues.js";
 import { signIn } from "./views/sign-in.js";
 import { subscriptions } from "./views/subscriptions.js";
 import { tail } from "./views/tail.js";
@@ -19,6 +20,7 @@ const isClusterOperator = (identity) => isOperator(identity) && identity.tenant 
 const VIEWS = [
   { path: "overview", title: "Overview", render: overview, allows: isOperator },
   { path: "subscriptions", title: "Subscriptions", render: subscriptions, allows: isReader },
+  { path: "queues", title: "Queues", render: queues, allows: isReader },
   { path: "try", title: "Try an event", render: tryEvent, allows: isReader },
   { path: "tail", title: "Live tail", render: tail, allows: isOperator },
   { path: "tuner", title: "Tuner", render: tuner, allows: isClusterOperator },

@@ -24,6 +24,8 @@ def client(cluster):
     with cluster.client(timeout_s=60) as connected:
         yield connected
         connected.unsubscribe_many([one.id for one in connected.subscriptions()])
+        for queue in connected.queue_list():
+            connected.queue_delete(queue["name"])
 
 
 @pytest.fixture
@@ -42,6 +44,7 @@ def test_each_view_of_a_new_cluster_says_why_it_is_empty(page, visit, expect, sc
     for title, text in {
         "Overview": "No events in this period",
         "Subscriptions": "No subscriptions yet",
+        "Queues": "No queues yet",
         "Try an event": "No event tried yet",
         "Live tail": "Waiting for events",
         "Tuner": "No hash tables",
@@ -97,6 +100,43 @@ def test_search_pages_and_counts(page, visit, client, expect):
     page.get_by_label("Order").select_option("Most matched")
     expect(rows).to_have_count(1)
     expect(rows.locator("td").nth(3)).to_have_text("3")
+
+
+def test_dead_letters_are_paged_replayed_and_purged(page, visit, client, expect, screenshot):
+    client.queue_put("mail", attempts_max=1)
+    client.queue_put("other", owners=["nobody"])
+    client.subscribe("n > 0", owner=MARKUP)
+    client.publish([{"n": BIG, "note": MARKUP}] * 22)
+    client.queue_nack("mail", client.queue_receive("mail"), error=MARKUP)
+    visit("Queues")
+    queues = page.get_by_role("region", name="All queues").locator("tbody tr")
+    expect(queues).to_have_count(2)
+    page.get_by_label("Search").fill("mai")
+    expect(queues).to_have_count(1)
+    page.get_by_role("button", name="mail").press("Enter")
+    details = page.get_by_role("region", name="Queue mail")
+    letters = details.locator("tbody tr")
+    expect(letters).to_have_count(20)
+    expect(letters.first.get_by_role("cell", name=MARKUP, exact=True)).to_have_count(2)
+    expect(letters.first).to_contain_text(str(BIG))
+    expect(page.locator("main b, main img")).to_have_count(0)
+    screenshot("queues")
+
+    details.get_by_role("button", name="Next").press("Enter")
+    expect(letters).to_have_count(2)
+    letters.first.get_by_role("button", name="Replay").press("Enter")
+    expect(details.get_by_text("Replayed 1 dead letter.")).to_be_visible()
+    page.once("dialog", lambda dialog: dialog.dismiss())
+    details.get_by_role("button", name="Purge all").press("Enter")
+    page.once("dialog", lambda dialog: dialog.accept())
+    letters.first.get_by_role("button", name="Purge").press("Enter")
+    expect(letters).to_have_count(20)
+    page.reload()
+    details.get_by_role("button", name="Replay all").press("Enter")
+    expect(details.get_by_text("No dead letters")).to_be_visible()
+    assert client.queue_get("mail")["backlog"] == 21
+    client.queue_delete("mail")
+    expect(details.get_by_role("alert")).to_be_visible()
 
 
 def test_an_event_from_the_tail_is_explained(page, visit, client, expect, screenshot):

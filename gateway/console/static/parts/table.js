@@ -29,4 +29,13 @@ export class Table {
     fill(this.#placeholder, items.length === 0 && whenEmpty);
     this.#scroller.hidden = items.length === 0;
   }
+
+  /** Like `show`, for rows that change by themselves: keeps the focused button, and lets a click finish. */
+  refresh(items, whenEmpty) {
+    if (this.#body.matches(":active")) return;
+    const focused = this.#body.querySelector("button:focus")?.textContent;
+    this.show(items, whenEmpty);
+    const buttons = [...this.#body.querySelectorAll("button")];
+    buttons.find((one) => one.textContent === focused)?.focus({ preventScroll: true });
+  }
 }

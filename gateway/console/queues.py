@@ -1,0 +1,58 @@
+"""What the Queues view shows, cut down to a size that a page can hold."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Literal, TypeAlias
+
+from pubsub_cluster.client.aio import AsyncClient
+
+QUEUES_SHOWN = 100
+DEAD_LETTERS_SHOWN = 20
+EVENT_BYTES_SHOWN = 4 << 10
+Order: TypeAlias = Literal["attention", "backlog", "oldest", "name"]
+_SUMMED = ("backlog", "leased", "dead_letters", "dropped", "refused", "queued_per_s", "acknowledged_per_s")
+_SORT_KEYS: dict[Order, Callable[[dict[str, Any]], Any]] = {
+    "attention": lambda one: (not one["suspended"], not _is_full(one), -one["dead_letters"], -one["backlog"]),
+    "backlog": lambda one: -one["backlog"],
+    "oldest": lambda one: -(one["oldest_age_s"] or 0),
+    "name": lambda one: one["name"],
+}
+
+
+def _is_full(queue: dict[str, Any]) -> bool:
+    """Return whether a queue has reached its `backlog_max`."""
+    return bool(queue["backlog"] + queue["dead_letters"] >= queue["backlog_max"])
+
+
+async def overview(client: AsyncClient, query: str, order: Order) -> dict[str, Any]:
+    """Return the totals of all queues, and the first of those whose name contains `query`."""
+    queues = await client.queue_list()
+    totals = {name: sum(one[name] for one in queues) for name in _SUMMED}
+    totals["count"] = len(queues)
+    totals["suspended"] = sum(bool(one["suspended"]) for one in queues)
+    totals["oldest_age_s"] = max((one["oldest_age_s"] or 0 for one in queues if one["backlog"]), default=None)
+    text = query.strip().lower()
+    found = sorted((one for one in queues if text in one["name"].lower()), key=_SORT_KEYS[order])
+    return {"totals": totals, "found": len(found), "items": found[:QUEUES_SHOWN]}
+
+
+async def details(client: AsyncClient, name: str, after: int) -> dict[str, Any]:
+    """Return a queue, and a page of its dead letters with their events as text."""
+    queue = await client.queue_get(name)
+    if owners := queue.pop("owners"):
+        queue |= {"owner_count": len(owners), "first_owner": owners[0]}
+    items = await client.queue_dead_letters(name, after=after, max=DEAD_LETTERS_SHOWN, raw=True)
+    letters = [
+        {key: getattr(item, key) for key in ("sequence", "owner", "matched_at", "attempt", "error")}
+        | {"event": _shortened(bytes(item.event))}
+        for item in items
+    ]
+    has_more = bool(
+        items and await client.queue_dead_letters(name, after=items[-1].sequence, max=1, raw=True)
+    )
+    return {"queue": queue, "dead_letters": letters, "next": items[-1].sequence if has_more else None}
+
+
+def _shortened(event: bytes) -> str:
+    return event[:EVENT_BYTES_SHOWN].decode(errors="ignore") + ("…" if len(event) > EVENT_BYTES_SHOWN else "")

@@ -1,0 +1,187 @@
+// One queue: its settings, its suspension and its dead letters.
+
+import { get, latestOnly, poll, send } from "../api.js";
+import { action, badge, button, element, emptyState, fill, notice, slot } from "../dom.js";
+import { NONE, bytes, capitalised, counted, duration, indented, integer, rounded } from "../format.js";
+import { Table } from "./table.js";
+
+const REFRESH_MS = 2000;
+const FAILING_S = 60;
+
+export const age = (seconds) => (seconds == null ? NONE : duration(seconds));
+export const rate = (value) => (value < 100 ? rounded(Math.round(10 * value) / 10) : integer(value));
+const secondsSince = (microseconds) => Date.now() / 1e3 - microseconds / 1e6;
+const ago = (microseconds) => `${duration(secondsSince(microseconds))} ago`;
+export const lastError = ({ last_error }) => [
+  last_error.message,
+  " ",
+  element("small.nowrap", ago(last_error.at)),
+];
+
+export function stateBadge(queue) {
+  if (queue.suspended) return badge("bad", "Suspended");
+  if (queue.backlog + queue.dead_letters >= queue.backlog_max) return badge("bad", "Full");
+  if (!queue.backlog)
+    return queue.acknowledged_per_s >= 0.05 ? badge("good", "Active") : badge("neutral", "Empty");
+  const error = queue.last_error;
+  if (error && (secondsSince(error.at) < FAILING_S || (queue.webhook && queue.acknowledged_per_s < 0.05)))
+    return badge("warning", "Failing");
+  return queue.webhook || queue.consumers ? badge("good", "Active") : badge("warning", "No consumer");
+}
+
+export function queueDetails({ name, signal, onChange }) {
+  const [problems, outcome, suspension] = [slot(), slot(), slot()];
+  const [state, facts, count] = [element("span.grow"), element("dl.facts"), element("h3.grow")];
+  const title = element("h2", { tabIndex: -1 }, name);
+  const cursors = [0]; // of this page of dead letters and those before it
+  let shown;
+
+  /** Return the handler of a button that posts to the queue. */
+  const change = (path, body, describe, question) =>
+    action(outcome, async () => {
+      if (question && !confirm(question())) return;
+      const result = await send("POST", `v1/queues/${encodeURIComponent(name)}/${path}`, body);
+      await load();
+      onChange();
+      title.focus({ preventScroll: true }); // the button may be gone
+      return describe(result);
+    });
+  const replay = (body) =>
+    change("replay", body, ({ count }) => `Replayed ${counted(count, "dead letter")}.`);
+  const purge = (body, what) =>
+    change(
+      "purge",
+      body,
+      ({ count }) => `Purged ${counted(count, "dead letter")}.`,
+      () => `Delete ${what} of ${name}? This cannot be undone.`,
+    );
+  const resume = button(
+    "Resume",
+    change("resume", undefined, () => `Resumed ${name}.`),
+  );
+  const forAll = element(
+    "div.row",
+    button("Replay all", replay({})),
+    button("Purge all", purge({}, "all dead letters"), "button.bad"),
+  );
+  const turn = (move) => () => {
+    move();
+    load();
+  };
+  const previous = button(
+    "Previous",
+    turn(() => cursors.length > 1 && cursors.pop()),
+  );
+  const next = button(
+    "Next",
+    turn(() => shown.next > cursors.at(-1) && cursors.push(shown.next)),
+  );
+  const pager = element("div.row", { hidden: true }, previous, next);
+  const letters = new Table([
+    ["Sequence", (one) => one.sequence],
+    ["Owner", (one) => element("span.clamp", one.owner), "remark"],
+    ["Matched", (one) => ago(one.matched_at), "nowrap"],
+    ["Attempts", (one) => integer(one.attempt), "number"],
+    ["Error", (one) => one.error ?? NONE, "remark"],
+    [
+      "Event",
+      (one) =>
+        element(
+          "details.event",
+          element("summary", element("code", one.event)),
+          element("pre", indented(one.event)),
+        ),
+      "wide",
+    ],
+    [
+      "Actions",
+      ({ sequence }) => [
+        button("Replay", replay({ sequences: [sequence] }), "button.small"),
+        " ",
+        button("Purge", purge({ sequences: [sequence] }, `dead letter ${sequence}`), "button.small.bad"),
+      ],
+      "number",
+    ],
+  ]);
+  const body = element(
+    "div.stack",
+    { hidden: true },
+    facts,
+    element("div.row", count, forAll),
+    element("div.short", letters.node),
+    pager,
+  );
+
+  const load = latestOnly(signal, problems, async (latest) => {
+    const found = await get("console/queue", { name, after: cursors.at(-1) }, latest);
+    if (!found.dead_letters.length && cursors.length > 1) {
+      cursors.pop();
+      return load();
+    }
+    const { queue } = found;
+    fill(state, stateBadge(queue));
+    fill(
+      facts,
+      Object.entries(factsOf(queue)).map(
+        ([label, value]) => value && element("div", element("dt", label), element("dd", value)),
+      ),
+    );
+    // These have controls and open events, so they are redrawn only when they change.
+    if (queue.suspended !== shown?.queue.suspended) {
+      const reason = element(
+        "span.grow",
+        element("strong", "Suspended. "),
+        capitalised(queue.suspended ?? ""),
+      );
+      fill(suspension, queue.suspended && notice("bad", element("div.row", reason, resume)));
+    }
+    if (JSON.stringify(found.dead_letters) !== JSON.stringify(shown?.dead_letters))
+      letters.show(
+        found.dead_letters,
+        emptyState("", "Notifications that use up their attempts appear here."),
+      );
+    fill(count, queue.dead_letters ? counted(queue.dead_letters, "dead letter") : "No dead letters");
+    forAll.hidden = !queue.dead_letters;
+    previous.ariaDisabled = cursors.length === 1;
+    next.ariaDisabled = found.next === null;
+    pager.hidden = cursors.length === 1 && found.next === null;
+    body.hidden = false;
+    shown = found;
+    fill(problems);
+  });
+
+  const node = element(
+    "section.card",
+    { ariaLabel: `Queue ${name}` },
+    element("div.row", title, state),
+    problems,
+    suspension,
+    outcome,
+    body,
+  );
+  async function focus() {
+    await load();
+    title.focus({ preventScroll: true });
+    node.scrollIntoView({ block: "nearest" });
+    poll(signal, REFRESH_MS, null, load);
+  }
+  return { node, focus };
+}
+
+function factsOf(queue) {
+  const others = queue.owner_count > 1 ? ` and ${integer(queue.owner_count - 1)} more` : "";
+  const byPrefix = queue.owner_prefix ? `Starting with “${queue.owner_prefix}”` : "All";
+  const whenFull = queue.on_full === "refuse" ? "Refuses publications" : "Drops the oldest";
+  return {
+    Owners: queue.owner_count ? queue.first_owner + others : byPrefix,
+    Webhook: queue.webhook?.url,
+    Digests: queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
+    Attempts: `Up to ${integer(queue.attempts_max)}`,
+    "When full": `${whenFull} at ${integer(queue.backlog_max)}`,
+    Backlog: `${integer(queue.backlog)} (${integer(queue.leased)} leased, ${bytes(queue.size_bytes)})`,
+    "Since the start": ["queued", "acknowledged", "failed"]
+      .map((key) => `${integer(queue[key])} ${key}`)
+      .join(", "),
+    "Last error": queue.last_error && lastError(queue),
+  };
+}

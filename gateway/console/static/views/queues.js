@@ -1,0 +1,95 @@
+// The totals of all queues, a list of those that need attention most, and the details of one.
+
+import { get, latestOnly, pause, poll } from "../api.js";
+import { button, element, emptyState, fill, heading, select, slot, tile } from "../dom.js";
+import { NONE, counted, integer } from "../format.js";
+import { age, lastError, queueDetails, rate, stateBadge } from "../parts/queue-details.js";
+import { Table } from "../parts/table.js";
+
+const REFRESH_MS = 2000;
+const TYPING_PAUSE_MS = 300;
+const REST_FACTOR = 10; // listing thousands of queues is work for the coordinator, so it is done less often
+const ORDERS = {
+  attention: "Problems first",
+  backlog: "Largest backlog",
+  oldest: "Oldest first",
+  name: "By name",
+};
+
+export function queues({ params, signal }) {
+  const [problems, panel, tiles, extent] = [slot(), slot(), element("div.tiles"), element("small")];
+  const query = element("input.grow", {
+    type: "search",
+    ariaLabel: "Search",
+    placeholder: "Search queue names",
+    oninput: () => load(TYPING_PAUSE_MS),
+  });
+  const order = select({ ariaLabel: "Order", onchange: () => load() }, ORDERS);
+  const table = new Table([
+    ["Queue", (one) => button(one.name, () => open(one.name), "button.link")],
+    ["State", stateBadge],
+    ["Backlog", (one) => integer(one.backlog), "number"],
+    ["Oldest", (one) => age(one.oldest_age_s), "number"],
+    ["Consumers", (one) => (one.webhook ? "Webhook" : integer(one.consumers)), "number"],
+    ["In/s", (one) => rate(one.queued_per_s), "number"],
+    ["Out/s", (one) => rate(one.acknowledged_per_s), "number"],
+    ["Dead letters", (one) => alarming(one.dead_letters), "number"],
+    ["Dropped", (one) => alarming(one.dropped), "number"],
+    ["Last error", (one) => (one.last_error ? element("span.clamp", lastError(one)) : NONE), "remark"],
+  ]);
+  let nextLoadMs = 0;
+
+  const load = latestOnly(signal, problems, async (latest, delayMs = 0) => {
+    nextLoadMs = performance.now() + delayMs + REFRESH_MS;
+    await pause(delayMs);
+    const startMs = performance.now();
+    const { totals, found, items } = await get(
+      "console/queues",
+      { query: query.value, order: order.value },
+      latest,
+    );
+    nextLoadMs = performance.now() + REST_FACTOR * (performance.now() - startMs);
+    fill(tiles, headlineFigures(totals));
+    table.refresh(
+      items,
+      totals.count
+        ? emptyState("Nothing found", "No queue has this in its name.")
+        : emptyState("No queues yet", "Create one with “pubsub-cluster queue put NAME”."),
+    );
+    fill(extent, found > items.length && `${integer(items.length)} of ${counted(found, "queue")} shown`);
+    fill(problems);
+  });
+
+  const open = latestOnly(signal, problems, (latest, name) => {
+    history.replaceState(null, "", `#queues?${new URLSearchParams({ name })}`);
+    const details = queueDetails({ name, signal: latest, onChange: () => load() });
+    fill(panel, details.node);
+    return details.focus();
+  });
+
+  poll(signal, REFRESH_MS, null, () => performance.now() >= nextLoadMs && load());
+  if (params.has("name")) open(params.get("name"));
+  const list = element(
+    "section.card.short",
+    { ariaLabel: "All queues" },
+    element("div.row", query, order, extent),
+    table.node,
+  );
+  return [heading("Queues"), problems, tiles, list, panel];
+}
+
+const alarming = (count) => element(count ? "strong.toned.bad" : "span.muted", integer(count));
+
+function headlineFigures(totals) {
+  return [
+    tile("Queues", integer(totals.count), `${integer(totals.suspended)} suspended`),
+    tile("Backlog", integer(totals.backlog), `${integer(totals.leased)} leased`),
+    tile("Oldest notification", age(totals.oldest_age_s), "Not yet acknowledged"),
+    tile("Queued per second", rate(totals.queued_per_s), `${rate(totals.acknowledged_per_s)} acknowledged`),
+    tile(
+      "Dead letters",
+      integer(totals.dead_letters),
+      `${integer(totals.dropped)} dropped, ${counted(totals.refused, "refusal")}`,
+    ),
+  ];
+}
