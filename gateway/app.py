@@ -15,8 +15,17 @@ from fastapi.staticfiles import StaticFiles
 from starlette.exceptions import HTTPException
 
 from pubsub_cluster.client.aio import AsyncClient
-from pubsub_cluster.gateway.api import checks, events, notifications, operations, subscriptions
+from pubsub_cluster.gateway.api import (
+    checks,
+    events,
+    notifications,
+    operations,
+    queue_models,
+    queues,
+    subscriptions,
+)
 from pubsub_cluster.gateway.api.listening import Feeds
+from pubsub_cluster.gateway.api.long_polls import LongPolls
 from pubsub_cluster.gateway.api.models import Problem
 from pubsub_cluster.gateway.console.routes import router as console_router
 from pubsub_cluster.gateway.http.admissions import Admissions
@@ -40,6 +49,7 @@ class _Application(FastAPI):
         document["security"] = [{"token": []}]
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
         document["components"]["schemas"]["Problem"] = Problem.model_json_schema()
+        document["components"]["schemas"].update(queue_models.schemas())
         return document
 
 
@@ -62,11 +72,12 @@ def create_app(data_dir: Path) -> FastAPI:
     app.state.admissions = Admissions()
     app.state.feeds = Feeds()
     app.state.drain = Drain()
+    app.state.long_polls = LongPolls(app.state.drain)
     app.state.evaluation_lock = asyncio.Lock()
     app.add_middleware(GatewayMiddleware, callers=app.state.callers, drain=app.state.drain)
     for kind in (HTTPException, RequestValidationError):
         app.add_exception_handler(kind, handle_framework_error)
-    for module in (events, subscriptions, notifications, checks, operations):
+    for module in (events, subscriptions, notifications, queues, checks, operations):
         app.include_router(module.router)
     app.include_router(console_router)
     app.add_api_route("/", _index, name="index", include_in_schema=False)

@@ -141,6 +141,7 @@ class Connection:
         self.heard_at_s: float | None = None
         self.greeted_at_s = -math.inf  # only a `hello` reply reveals a restart
         self.waits_for_quota = False
+        self.waits_for_full_queue = True
         self.reconnect_count = 0
         self.stray_count = 0
 
@@ -320,7 +321,9 @@ class Connection:
 
     def _on_error(self, request: Request, error: PubSubError, now_s: float) -> None:
         can_wait = self.waits_for_quota and isinstance(error, QuotaError) and "retry_after_s" in error.fields
-        if not ((can_wait or isinstance(error, BusyError)) and self._retry_later(request, error, now_s)):
+        if isinstance(error, BusyError):
+            can_wait = self.waits_for_full_queue or error.fields.get("limit_name") != "backlog_max"
+        if not (can_wait and self._retry_later(request, error, now_s)):
             self._finish(request, now_s, error=error)
 
     def _finish(

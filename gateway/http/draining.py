@@ -20,6 +20,11 @@ class Drain:
         self._deadline_s: float | None = None
         self._open: set[asyncio.Timeout] = set()
 
+    @property
+    def has_started(self) -> bool:
+        """Whether the gateway is stopping."""
+        return self._deadline_s is not None
+
     def start(self) -> None:
         """Let open requests run for another `DRAIN_S_MAX`."""
         self._deadline_s = asyncio.get_running_loop().time() + DRAIN_S_MAX

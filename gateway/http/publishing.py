@@ -23,6 +23,11 @@ class PublishingClient(AsyncClient):
 
     used_s = 0.0
 
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        # A queue can stay full for hours, so the HTTP client gets 429 at once.
+        self._session.connection.waits_for_full_queue = False
+
     @property
     def has_pending(self) -> bool:
         """Whether a request awaits its reply."""

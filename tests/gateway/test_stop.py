@@ -10,7 +10,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from tests.support.clusters import wait_until
-from tests.support.gateways import listening, raw_request, raw_response, tenant_client
+from tests.support.gateways import listening, raw_request, raw_response, tenant_client, waiting_receive
 
 pytestmark = pytest.mark.cluster
 
@@ -25,10 +25,14 @@ def test_open_requests_finish_or_get_a_problem(capfd: pytest.CaptureFixture[str]
         listening(http, owner="ann") as events,
     ):
         assert next(events).kind == "ready"
+        http.put("/v1/queues/q").raise_for_status()
+        waiting = waiting_receive(http, "q")
         os.kill(client.status()["http"]["pid"], signal.SIGTERM)
         assert next(events).kind == "reconnect"
         finishing.sendall(b"{}")
         assert json.load(raw_response(finishing))["event_count"] == 1
+        with waiting:
+            assert json.load(raw_response(waiting)) == {"items": []}
         response = raw_response(stalled)
         assert (response.status, response.headers["retry-after"]) == (503, "1")
         assert response.headers["content-type"] == "application/problem+json"

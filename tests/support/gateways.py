@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import httpx
 
 from pubsub_cluster import Cluster
+from tests.support.clusters import wait_until
 
 ALL_ROLES = ("publisher", "subscriber", "operator")
 
@@ -48,6 +49,15 @@ def raw_request(
     connection.sendall(
         "\r\n".join([*lines, f"Authorization: {http.headers['authorization']}", "", ""]).encode()
     )
+    return connection
+
+
+def waiting_receive(http: httpx.Client, name: str) -> socket.socket:
+    """Start the first `receive` of an empty queue, and return its connection once it is waiting."""
+    body = b'{"wait_s": 60, "lease_s": 600}'
+    connection = raw_request(http, "POST", f"/v1/queues/{name}/receive", length=len(body))
+    connection.sendall(body)
+    wait_until(lambda: http.get(f"/v1/queues/{name}").json()["consumers"], "the request has arrived")
     return connection
 
 

@@ -1,0 +1,162 @@
+"""The bodies of the queue routes. They are msgspec types, so the protocol's limits are defined only once."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+
+from pubsub_cluster.client.queue_items import QueueItem
+from pubsub_cluster.protocol.queues import (
+    DELAY_S_MAX,
+    LEASE_S_DEFAULT,
+    RECEIPTS_MAX,
+    Receive,
+)
+
+_REFERENCE = "#/components/schemas/{name}"
+
+
+class ReceiveRequest(Receive, frozen=True, forbid_unknown_fields=True):
+    """How many notifications to lease, how long to wait for the first, and for how long to lease them."""
+
+
+class AckRequest(Struct, forbid_unknown_fields=True):
+    """The deliveries to settle."""
+
+    receipts: Annotated[list[str], Meta(max_length=RECEIPTS_MAX)]
+
+
+class ReleaseRequest(AckRequest):
+    """Deliveries to repeat after `delay_s`."""
+
+    delay_s: Annotated[float, Meta(ge=0, le=DELAY_S_MAX)] = 0.0
+
+
+class NackRequest(ReleaseRequest):
+    """Failed deliveries. Those that become dead letters keep `error`."""
+
+    error: str | None = None
+
+
+class ExtendRequest(AckRequest):
+    """Leases that shall end `lease_s` from now."""
+
+    lease_s: Annotated[float, Meta(gt=0, le=DELAY_S_MAX)] = LEASE_S_DEFAULT
+
+
+class DeadLetterSelection(Struct, forbid_unknown_fields=True):
+    """Dead letters by their `sequence`; all of them if `sequences` is omitted."""
+
+    sequences: Annotated[list[int], Meta(max_length=RECEIPTS_MAX)] | None = None
+
+
+class QueueSummary(Struct, kw_only=True):
+    """A queue's settings and figures. A webhook's `headers` are only names."""
+
+    tenant: str
+    name: str
+    owner_prefix: str | None
+    include: list[Literal["metadata", "expr"]]
+    attempts_max: int
+    on_full: Literal["refuse", "drop_oldest"]
+    backlog_max: int
+    digest_s: float
+    webhook: dict[str, Any] | None
+    suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
+    backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
+    leased: int
+    dead_letters: int
+    size_bytes: int
+    oldest_age_s: float | None
+    consumers: Annotated[int, Meta(description="Connections, or HTTP tokens, active in the last minute.")]
+    dropped: int
+    queued: int
+    delivered: int
+    acknowledged: int
+    failed: int
+    refused: Annotated[int, Meta(description="Publications refused because it was full.")]
+    queued_per_s: float
+    acknowledged_per_s: float
+    last_error: Annotated[dict[str, Any] | None, Meta(description="`at`, in microseconds, and `message`.")]
+
+
+class ListedQueue(QueueSummary, kw_only=True):
+    """A queue, with the number of its `owners`."""
+
+    owner_count: int | None
+
+
+class Queue(QueueSummary, kw_only=True):
+    """A queue's settings and figures."""
+
+    owners: list[str] | None
+
+
+class StoredQueue(Queue, kw_only=True):
+    """A queue that is now durable."""
+
+    created: bool
+    secret: Annotated[str, Meta(description="Of a new webhook. It cannot be shown again.")] = ""
+
+
+class QueueList(Struct):
+    """All queues, oldest first."""
+
+    items: list[ListedQueue]
+
+
+class Received(Struct):
+    """Leased notifications; each owner's are in order."""
+
+    items: list[QueueItem]
+
+
+class DeadLetterPage(Received):
+    """Dead letters, oldest first."""
+
+    next: Annotated[int | None, Meta(description="Pass it as `after`; null on the last page.")]
+
+
+class Settled(Struct):
+    """How many receipts came within their lease, and how many did not."""
+
+    settled: int
+    late: int
+
+
+class Counted(Struct):
+    """How many dead letters were affected."""
+
+    count: int
+
+
+class Secret(Struct):
+    """A webhook's new secret. It cannot be shown again."""
+
+    secret: str
+
+
+_documented: list[type[Struct]] = []
+
+
+def documented(
+    body: type[Struct] | None, result: type[Struct], statuses: tuple[int, ...] = (200,)
+) -> dict[str, Any]:
+    """Return the arguments that describe a route's body and result in the OpenAPI document."""
+    described: dict[str, Any] = {"responses": {status: {"content": _content(result)} for status in statuses}}
+    if body is not None:
+        is_required = any(field.required for field in msgspec.structs.fields(body))
+        described["openapi_extra"] = {"requestBody": {"required": is_required, "content": _content(body)}}
+    return described
+
+
+def schemas() -> dict[str, Any]:
+    """Return the schemas that `documented` has referred to."""
+    return msgspec.json.schema_components(_documented, ref_template=_REFERENCE)[1]
+
+
+def _content(kind: type[Struct]) -> dict[str, Any]:
+    _documented.append(kind)
+    return {"application/json": {"schema": {"$ref": _REFERENCE.format(name=kind.__name__)}}}

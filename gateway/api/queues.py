@@ -1,0 +1,155 @@
+"""Managing queues and consuming from them."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+from fastapi import APIRouter, Query, Request, Response
+
+from pubsub_cluster.gateway.api import queue_models as models
+from pubsub_cluster.gateway.api.queue_models import documented
+from pubsub_cluster.gateway.http.callers import CurrentCaller
+from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
+from pubsub_cluster.gateway.http.responses import json_response
+from pubsub_cluster.language.errors import CallerError, UnknownQueueError
+from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.queues import (
+    RECEIVE_DEFAULT,
+    RECEIVE_MAX,
+    QueueSettings,
+    read_fields,
+)
+
+_Body = TypeVar("_Body", bound=msgspec.Struct)
+router = APIRouter(prefix="/v1/queues", tags=["queues"])
+
+
+@router.get("", **documented(None, models.QueueList))
+async def list_queues(caller: CurrentCaller) -> Response:
+    """Return the queues that the token may see."""
+    return json_response({"items": await caller.client.queue_list()})
+
+
+@router.put("/{name}", **documented(QueueSettings, models.StoredQueue, (200, 201)))
+async def put_queue(
+    request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
+) -> Response:
+    """Create a queue (201), or replace all its settings and keep its notifications (200)."""
+    settings = await _json(request)
+    if isinstance(settings, dict):  # null is the default, but only for a setting that exists
+        names = QueueSettings.__struct_fields__
+        settings = {key: value for key, value in settings.items() if value is not None or key not in names}
+    read_fields(settings, QueueSettings, "queue settings")
+    stored = await caller.client.queue_put(name, **settings)
+    return json_response(stored, 201 if stored["created"] else 200)
+
+
+@router.get("/{name}", **documented(None, models.Queue))
+async def get_queue(caller: CurrentCaller, name: str) -> Response:
+    """Return a queue's settings and figures."""
+    return json_response(await caller.client.queue_get(name))
+
+
+@router.delete("/{name}", status_code=204)
+async def delete_queue(caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = "") -> Response:
+    """Delete a queue and its notifications."""
+    if not await caller.client.queue_delete(name):
+        raise UnknownQueueError("no queue has this name", seen=name)
+    return Response(status_code=204)
+
+
+@router.post("/{name}/receive", **documented(models.ReceiveRequest, models.Received))
+async def receive(request: Request, caller: CurrentCaller, name: str) -> Response:
+    """Lease notifications. Their owners get no others until these are settled or their leases end."""
+    options = await _body(request, models.ReceiveRequest)
+    return json_response(
+        {"items": await request.app.state.long_polls.receive(request, caller, name, options)}
+    )
+
+
+@router.post("/{name}/ack", **documented(models.AckRequest, models.Settled))
+async def ack(request: Request, caller: CurrentCaller, name: str) -> Response:
+    """Remove notifications that have been handled. `late` ones may have been delivered again."""
+    body = await _body(request, models.AckRequest)
+    return json_response(await caller.client.queue_ack(name, body.receipts))
+
+
+@router.post("/{name}/nack", **documented(models.NackRequest, models.Settled))
+async def nack(request: Request, caller: CurrentCaller, name: str) -> Response:
+    """Report failed deliveries. Each is repeated, or becomes a dead letter after `attempts_max`."""
+    body = await _body(request, models.NackRequest)
+    return json_response(
+        await caller.client.queue_nack(name, body.receipts, delay_s=body.delay_s, error=body.error)
+    )
+
+
+@router.post("/{name}/release", **documented(models.ReleaseRequest, models.Settled))
+async def release(request: Request, caller: CurrentCaller, name: str) -> Response:
+    """Hand back notifications that were not tried, without using up an attempt."""
+    body = await _body(request, models.ReleaseRequest)
+    return json_response(await caller.client.queue_release(name, body.receipts, delay_s=body.delay_s))
+
+
+@router.post("/{name}/extend", **documented(models.ExtendRequest, models.Settled))
+async def extend(request: Request, caller: CurrentCaller, name: str) -> Response:
+    """Move the end of leases."""
+    body = await _body(request, models.ExtendRequest)
+    return json_response(await caller.client.queue_extend(name, body.receipts, lease_s=body.lease_s))
+
+
+@router.get("/{name}/dead", **documented(None, models.DeadLetterPage))
+async def list_dead_letters(
+    caller: CurrentCaller,
+    name: str,
+    after: Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")] = 0,
+    limit: Annotated[int, Query(ge=1, le=RECEIVE_MAX)] = RECEIVE_DEFAULT,
+) -> Response:
+    """Return a page of dead letters. The last page is empty."""
+    items = await caller.client.queue_dead_letters(name, after=after, max=limit, raw=True)
+    return json_response({"items": items, "next": items[-1].sequence if items else None})
+
+
+@router.post("/{name}/replay", **documented(models.DeadLetterSelection, models.Counted))
+async def replay(
+    request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
+) -> Response:
+    """Queue dead letters again, with new attempts."""
+    body = await _body(request, models.DeadLetterSelection)
+    return json_response({"count": await caller.client.queue_replay(name, body.sequences)})
+
+
+@router.post("/{name}/purge", **documented(models.DeadLetterSelection, models.Counted))
+async def purge(
+    request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
+) -> Response:
+    """Delete dead letters."""
+    body = await _body(request, models.DeadLetterSelection)
+    return json_response({"count": await caller.client.queue_purge(name, body.sequences)})
+
+
+@router.post("/{name}/rotate-secret", **documented(None, models.Secret))
+async def rotate_secret(caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = "") -> Response:
+    """Replace a webhook's secret. For a day, requests are also signed with the previous one."""
+    return json_response({"secret": await caller.client.queue_rotate_secret(name)})
+
+
+@router.post("/{name}/resume", **documented(None, models.Queue))
+async def resume(caller: CurrentCaller, name: str) -> Response:
+    """End a webhook's suspension and all retry delays."""
+    return json_response(await caller.client.queue_resume(name))
+
+
+async def _json(request: Request) -> Any:
+    """Decode the body; none at all stands for an empty object."""
+    try:
+        return msgspec.json.decode(json_bytes(await request.body()).strip() or b"{}")
+    except DECODE_ERRORS as error:
+        # A UnicodeDecodeError would quote a byte, perhaps of a secret header.
+        reason = "invalid UTF-8" if isinstance(error, UnicodeError) else str(error)
+        raise CallerError("the body is not JSON", seen=reason, status=400) from None
+
+
+async def _body(request: Request, kind: type[_Body]) -> _Body:
+    return read_fields(await _json(request), kind, "body")

@@ -1,0 +1,227 @@
+"""Queues over HTTP, with their metrics and the console's requests."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from types import SimpleNamespace
+from typing import Any
+
+import httpx
+import pytest
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.gateway.api import long_polls
+from pubsub_cluster.gateway.http.draining import Drain
+from pubsub_cluster.language.errors import BusyError
+from pubsub_cluster.protocol.queues import Receive
+from tests.support.clusters import wait_until
+from tests.support.gateways import raw_response, tenant_client, waiting_receive
+
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
+BIG = 2**63 - 1
+QUEUE = "/v1/queues/q"
+HOOK = "http://127.0.0.1:9/hook"  # never called: these queues get no notification
+
+
+@pytest.fixture(scope="module")
+def served():
+    with Cluster(http="127.0.0.1:0", pin=False) as cluster:
+        yield cluster
+
+
+def prepare(http: httpx.Client, *owners: str, **settings: Any) -> None:
+    """Create the queue, and for each owner a subscription that matches every event with `n`."""
+    assert http.put(QUEUE, json=settings).status_code == 201
+    items = [{"id": owner, "owner": owner, "expr": "n >= 0", "metadata": {"n": BIG}} for owner in owners]
+    assert http.post("/v1/subscriptions", json=items).json()["loaded"] == len(owners)
+
+
+def publish(http: httpx.Client, *numbers: int) -> None:
+    http.post("/v1/events", json=[{"n": n} for n in numbers]).raise_for_status()
+
+
+def post(http: httpx.Client, action: str, **body: Any) -> Any:
+    return http.post(f"{QUEUE}/{action}", json=body).raise_for_status().json()
+
+
+def receipts(http: httpx.Client, **options: Any) -> list[str]:
+    return [item["receipt"] for item in post(http, "receive", **options)["items"]]
+
+
+def test_a_queue_is_created_replaced_listed_and_deleted(http: httpx.Client) -> None:
+    created = http.put(QUEUE)
+    assert (created.status_code, created.json()["on_full"]) == (201, "refuse")
+    assert http.put(QUEUE, json={"owners": ["ann"], "digest_s": None}).status_code == 200
+    found, [listed] = http.get(QUEUE).json(), http.get("/v1/queues").json()["items"]
+    assert (found["owners"], listed["owner_count"]) == (["ann"], 1)
+    schemas = http.get("/v1/openapi.json").json()["components"]["schemas"]
+    assert set(found) == set(schemas["Queue"]["properties"])
+    assert set(listed) == set(schemas["ListedQueue"]["properties"])
+    assert http.delete(QUEUE).status_code == 204
+    for response in (http.delete(QUEUE), http.get(QUEUE), http.post(f"{QUEUE}/receive")):
+        assert (response.status_code, response.json()["code"]) == (404, "unknown_queue")
+
+
+def test_notifications_are_leased_and_settled(http: httpx.Client) -> None:
+    prepare(http, "ann", include=["metadata"])
+    publish(http, BIG)
+    [item] = http.post(f"{QUEUE}/receive").json()["items"]
+    assert (item["owner"], item["ids"], item["attempt"]) == ("ann", ["ann"], 1) and item["matched_at"] > 0
+    assert item["event"] == item["metadata"][0] == {"n": BIG}
+    assert receipts(http) == []
+    assert post(http, "extend", receipts=[item["receipt"]], lease_s=60) == {"settled": 1, "late": 0}
+    post(http, "release", receipts=[item["receipt"]])
+    assert post(http, "nack", receipts=receipts(http, wait_s=20))["settled"] == 1
+    [item] = post(http, "receive", wait_s=20)["items"]
+    assert item["attempt"] == 2
+    assert post(http, "ack", receipts=[item["receipt"]]) == {"settled": 1, "late": 0}
+    assert http.get(QUEUE).json()["backlog"] == 0
+
+
+def test_dead_letters_are_paged_replayed_and_purged(http: httpx.Client) -> None:
+    prepare(http, "ann", "bob", "eva", attempts_max=1)
+    publish(http, BIG)
+    post(http, "nack", receipts=receipts(http), error="mailbox full")
+    letters, after = [], 0
+    while after is not None:
+        page = http.get(f"{QUEUE}/dead", params={"after": after, "limit": 2}).json()
+        letters, after = letters + page["items"], page["next"]
+    assert [one["error"] for one in letters] == ["mailbox full"] * 3
+    shown = http.get("/console/queue?name=q").json()
+    assert json.loads(shown["dead_letters"][0]["event"]) == {"n": BIG} and shown["next"] is None
+    tenant, metrics = http.get("/v1/whoami").json()["tenant"], http.get("/metrics").text.splitlines()
+    assert f'pubsub_cluster_queue_dead_letters{{queue="q",tenant="{tenant}"}} 3.0' in metrics
+
+    assert http.post(f"{QUEUE}/purge", json={"sequence": 1}).status_code == 422
+    assert post(http, "purge", sequences=[]) == {"count": 0}
+    assert post(http, "replay", sequences=[letters[1]["sequence"]]) == {"count": 1}
+    assert post(http, "purge") == {"count": 2}
+    assert [one["owner"] for one in post(http, "receive")["items"]] == [letters[1]["owner"]]
+    assert "pubsub_cluster_queues_leased 1.0" in http.get("/metrics").text
+    http.delete(QUEUE)
+    assert "pubsub_cluster_queues_failed_total 3.0" in http.get("/metrics").text
+
+
+def test_a_wait_ends_with_a_notification(http: httpx.Client) -> None:
+    prepare(http, "ann")
+    with waiting_receive(http, "q") as connection:
+        publish(http, 1)
+        assert [item["event"] for item in json.load(raw_response(connection))["items"]] == [{"n": 1}]
+
+
+def test_what_arrives_for_a_disconnected_client_is_handed_back(http: httpx.Client) -> None:
+    prepare(http, "ann")
+    waiting_receive(http, "q").close()
+    publish(http, 1)
+    assert [item["attempt"] for item in post(http, "receive", wait_s=20)["items"]] == [1]
+
+
+@pytest.mark.parametrize("limit", ["WAITS_MAX", "WAITING_CALLERS_MAX"])
+def test_waits_are_limited(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr(long_polls, limit, 1)
+
+    class Caller:
+        def __init__(self, *ready: str) -> None:
+            self.listening_client = SimpleNamespace(queue_receive=lambda *_, **__: asyncio.sleep(0, ready))
+
+    async def run() -> None:
+        drain, request = Drain(), SimpleNamespace(is_disconnected=lambda: asyncio.sleep(0, False))
+        polls, options = long_polls.LongPolls(drain), Receive(wait_s=60)
+        first = asyncio.create_task(polls.receive(request, Caller(), "q", options))
+        await asyncio.sleep(0)
+        with pytest.raises(BusyError, match="too many requests are waiting"):
+            await polls.receive(request, Caller(), "q", options)
+        assert await polls.receive(request, Caller("ready"), "q", options) == ("ready",)
+        drain.start()
+        assert await first == ()
+        assert await polls.receive(request, Caller(), "q", options) == ()
+
+    asyncio.run(asyncio.wait_for(run(), 20))
+
+
+def test_a_full_queue_refuses_a_publication_without_retries(http: httpx.Client) -> None:
+    prepare(http, "ann", backlog_max=1)
+    publish(http, 1)
+    response = http.post("/v1/events", json={"n": 2})
+    assert (response.status_code, response.json()["limit_name"]) == (429, "backlog_max")
+    assert int(response.headers["retry-after"]) >= 1 and http.get(QUEUE).json()["refused"] == 1
+    post(http, "ack", receipts=receipts(http))
+    wait_until(lambda: http.post("/v1/events", json={"n": 2}).is_success, "the queue has room")
+
+
+def test_a_secret_is_returned_once_and_headers_never(http: httpx.Client) -> None:
+    settings = {"webhook": {"url": HOOK, "headers": {"X-Key": "hunter2"}}}
+    secret = http.put(QUEUE, json=settings).json()["secret"]
+    rotated = post(http, "rotate-secret")["secret"]
+    assert secret.startswith("whsec_") and rotated.startswith("whsec_") and secret != rotated
+    responses = [http.put(QUEUE, json=settings), http.post(f"{QUEUE}/resume")]
+    responses += map(http.get, (QUEUE, "/v1/queues", "/v1/status", "/metrics", "/console/queues"))
+    for response in responses:
+        assert response.is_success and "whsec_" not in response.text and "hunter2" not in response.text
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        '{"X-Key": ["hunter2"]}',
+        '"X-Key: hunter2"',
+        '{"X-Key": hunter2}',
+    ],
+)
+def test_errors_do_not_quote_headers(http: httpx.Client, headers: str) -> None:
+    response = http.put(QUEUE, content=f'{{"webhook": {{"url": "{HOOK}", "headers": {headers}}}}}')
+    assert response.status_code in (400, 422) and "hunter2" not in response.text
+
+
+def test_invalid_requests_name_the_mistake(http: httpx.Client) -> None:
+    http.put(QUEUE)
+    for method, path, body, status, text in (
+        ("PUT", "/v1/queues/a%20b", "{}", 422, "invalid queue name"),
+        ("PUT", QUEUE, '{"name": "other"}', 422, "`name`"),
+        ("PUT", QUEUE, '{"name": null}', 422, "`name`"),
+        ("PUT", QUEUE, "[]", 422, "object"),
+        ("PUT", QUEUE, "{", 400, "not JSON"),
+        ("POST", f"{QUEUE}/receive", '{"wait_s": 61}', 422, "<= 60"),
+        ("POST", f"{QUEUE}/receive", '{"wait": 1}', 422, "wait_s"),
+        ("POST", f"{QUEUE}/receive?wait_s=1", "", 422, "query parameters"),
+        ("POST", f"{QUEUE}/ack", "", 422, "`receipts`"),
+        ("POST", f"{QUEUE}/ack", '{"receipts": ["nonsense"]}', 422, "receipt"),
+        ("POST", f"{QUEUE}/rotate-secret", "", 422, "webhook"),
+    ):
+        response = http.request(method, path, content=body)
+        assert response.status_code == status and text in response.json()["detail"], (path, body)
+
+
+def test_roles_owners_and_tenants(served: Cluster, http: httpx.Client) -> None:
+    prepare(http, "ann", "bob")
+    tenant = http.get("/v1/whoami").json()["tenant"]
+    with (
+        tenant_client(served, tenant, ["operator"]) as operator,
+        tenant_client(served, tenant, ["subscriber"], "bob") as bob,
+        tenant_client(served) as outsider,
+    ):
+        assert operator.get(QUEUE).is_success and post(operator, "replay") == post(operator, "purge")
+        assert operator.post(f"{QUEUE}/receive").status_code == operator.put(QUEUE).status_code == 403
+        assert outsider.post(f"{QUEUE}/receive").status_code == 404
+        assert "queue_backlog" not in outsider.get("/metrics").text
+        assert bob.post(f"{QUEUE}/receive").status_code in (403, 404)
+        assert bob.put("/v1/queues/bob", json={"owners": ["bob"]}).status_code == 201
+        assert [one["name"] for one in bob.get("/v1/queues").json()["items"]] == ["bob"]
+
+
+def test_the_console_lists_problems_first_and_totals_all(http: httpx.Client) -> None:
+    prepare(http, "ann", "bob")
+    http.put("/v1/queues/small", json={"owners": ["ann"], "backlog_max": 1})
+    publish(http, 1)
+
+    def names(**params: str) -> list[str]:
+        found = http.get("/console/queues", params=params).json()
+        assert (found["totals"]["count"], found["totals"]["backlog"]) == (2, 3)
+        return [one["name"] for one in found["items"]]
+
+    assert (names(), names(order="backlog"), names(query="MAL")) == (
+        ["small", "q"],
+        ["q", "small"],
+        ["small"],
+    )
