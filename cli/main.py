@@ -30,6 +30,7 @@ COMMANDS: dict[str, str] = {
     "publish": "pubsub_cluster.cli.data.publish:publish",
     "listen": "pubsub_cluster.cli.data.listen:listen",
     "forget": "pubsub_cluster.cli.data.listen:forget",
+    "queue": "pubsub_cluster.cli.data.queues:queue",
     "bridge": "pubsub_cluster.cli.data.bridge:bridge",
     "match": "pubsub_cluster.cli.rules.match:match",
     "explain": "pubsub_cluster.cli.rules.explain:explain",

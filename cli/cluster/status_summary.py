@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
+from pubsub_cluster.cli.output.queue_text import age
 from pubsub_cluster.cli.output.render import counted, fields, printable, shorten, size, table, terminal_width
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.protocol.health import health
@@ -71,9 +72,21 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
         f"{counted(status['listeners'], 'listener')}",
         "durable_receivers": f"{receivers['count']:,} ({receivers['waiting']:,} unacknowledged, "
         f"{receivers['dropped']:,} dropped)",
+        **({"queues": _queues(status["delivery_queues"])} if "delivery_queues" in status else {}),
         "restarts": f"workers {count['worker_restarts']:,}, tuner {count['tuner_restarts']:,}",
         "memory": f"{private} private, {shared} shared",
     }
+
+
+def _queues(totals: dict[str, Any]) -> str:
+    if not totals["count"]:
+        return "0"
+    parts = [f"backlog {totals['backlog']:,}"]
+    if totals["oldest_age_s"] is not None:
+        parts.append(f"oldest {age(totals['oldest_age_s'])}")
+    troubles = {"dead_letters": "dead", "dropped": "dropped", "refused": "refused", "suspended": "suspended"}
+    parts += [f"{totals[name]:,} {word}" for name, word in troubles.items() if totals.get(name)]
+    return f"{totals['count']:,} ({', '.join(parts)})"
 
 
 def _shape(pool: dict[str, Any]) -> str:

@@ -80,6 +80,8 @@ def test_all_commands_are_there() -> None:
         "check",
         "manual",
         *(f"account {name}" for name in ("add", "list", "rotate", "revoke", "whoami")),
+        *(f"queue {name}" for name in ("put", "list", "show", "delete", "receive", "ack", "nack")),
+        *(f"queue {name}" for name in ("dead", "replay", "purge", "rotate-secret", "resume")),
         "quota",
         "login",
         "bridge kafka",

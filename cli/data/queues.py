@@ -1,0 +1,475 @@
+"""``queue``: manage queues, consume from them and handle their dead letters."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
+from pubsub_cluster.cli.output import queue_text
+from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.language.errors import CallerError, ReplyTimeoutError, UnknownQueueError
+from pubsub_cluster.protocol.queues import (
+    ATTEMPTS_DEFAULT,
+    BACKLOG_DEFAULT,
+    LEASE_S_DEFAULT,
+    RECEIVE_DEFAULT,
+    RECEIVE_MAX,
+    WAIT_S_MAX,
+    WEBHOOK_ATTEMPTS_DEFAULT,
+)
+
+if TYPE_CHECKING:
+    from pubsub_cluster.client import Client, QueueItem
+
+SECRET_NOTE = "Keep the secret, to verify the webhook's signatures. It cannot be shown again."
+DEAD_LETTERS_PER_PAGE = 1_000
+_SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
+
+
+@click.group()
+def queue() -> None:
+    """Manage queues and consume their notifications.
+
+    A queue stores the notifications of many owners until a consumer acknowledges them or a webhook accepts
+    them.
+
+    \b
+    Example:
+      pubsub-cluster queue put mail
+      pubsub-cluster queue receive mail --follow --ack
+    """
+
+
+@queue.command()
+@click.argument("name")
+@click.option("--owner", "owners", multiple=True, help="Take only this owner's notifications; repeatable.")
+@click.option("--owner-prefix", metavar="TEXT", help="Take only those of owners that start with this.")
+@click.option(
+    "--include", type=click.Choice(["metadata", "expr"]), multiple=True,
+    help="Add this of the matching subscriptions; repeatable.",
+)  # fmt: skip
+@click.option(
+    "--attempts-max", type=int, metavar="N",
+    help=f"Deliveries to try [default: {ATTEMPTS_DEFAULT}; webhook: {WEBHOOK_ATTEMPTS_DEFAULT}].",
+)  # fmt: skip
+@click.option(
+    "--backlog-max", type=int, metavar="N",
+    help=f"Notifications at which it is full [default: {BACKLOG_DEFAULT:,}].",
+)  # fmt: skip
+@click.option(
+    "--on-full", type=click.Choice(["refuse", "drop_oldest"]),
+    help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
+)  # fmt: skip
+@click.option("--digest", "digest_s", **_SECONDS, help="Collect each owner's notifications for this long.")
+@click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL.")
+@click.option(
+    "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
+)
+@click.option("--batch-max", type=int, metavar="N", help="Post arrays of up to N, if above 1 [default: 1].")
+@click.option(
+    "--header", "headers", multiple=True, metavar="'NAME: VALUE'|@FILE",
+    help="Send this header, or those in a file; repeatable.",
+)  # fmt: skip
+@click.option("--webhook-timeout", **_SECONDS, help="Time limit of a post [default: 15].")
+@click.option("--concurrency", type=int, metavar="N", help="Posts in flight [default: 8].")
+@cluster_options
+@json_option
+def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any) -> None:
+    """Create a queue, or replace all its settings.
+
+    By default it takes the notifications of all owners, from now on. An existing queue keeps its
+    notifications, and the settings that you omit return to their defaults.
+
+    \b
+    Example:
+      pubsub-cluster queue put mail --owner-prefix user: --digest 3600 --include metadata
+      pubsub-cluster queue put orders --owner billing --webhook https://example.com/hook
+    """
+    settings = {key: value for key, value in options.items() if value not in (None, ())}
+    if "webhook_timeout" in settings:
+        settings["timeout_s"] = settings.pop("webhook_timeout")
+    if "headers" in settings:
+        settings["headers"] = dict(_headers(settings["headers"]))
+    names = ("url", "body", "batch_max", "headers", "timeout_s", "concurrency")
+    webhook = {key: settings.pop(key) for key in names if key in settings}
+    if webhook and "url" not in webhook:
+        raise click.UsageError(
+            "--body, --batch-max, --header, --webhook-timeout and --concurrency require --webhook."
+        )
+    with connect() as client:
+        stored = client.queue_put(name, webhook=webhook or None, **settings)
+    if as_json:
+        emit_json(stored)
+    else:
+        click.echo(f"{'Created' if stored['created'] else 'Updated'} the queue {name}.")
+        click.echo(queue_text.settings(stored))
+    if stored.get("secret"):
+        note(SECRET_NOTE)
+
+
+def _headers(given: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yield names and values. Errors quote neither: a malformed header may still hold a secret."""
+    for one in given:
+        lines = [one]
+        if one.startswith("@"):
+            with click.open_file(one[1:], encoding="utf-8-sig", errors="replace") as file:
+                lines = [line for line in file if line.strip()]
+        for line in lines:
+            name, colon, value = line.partition(":")
+            if not colon:
+                raise click.BadParameter("write each header as 'Name: value'.", param_hint="--header")
+            yield name.strip(), value.strip()
+
+
+@queue.command("list")
+@cluster_options
+@json_option
+def list_(connect: Callable[[], Client], as_json: bool) -> None:
+    """List the queues with their backlogs.
+
+    \b
+    Example:
+      pubsub-cluster queue list
+      pubsub-cluster queue list --json | jq '.[] | select(.dead_letters > 0) | .name'
+    """
+    with connect() as client:
+        found = client.queue_list()
+    if as_json:
+        emit_json(found)
+    elif found:
+        click.echo(queue_text.listing(found))
+    else:
+        note("There are no queues. Create one with `pubsub-cluster queue put NAME`.")
+
+
+@queue.command()
+@click.argument("name")
+@cluster_options
+@json_option
+def show(connect: Callable[[], Client], name: str, as_json: bool) -> None:
+    """Show a queue's settings and figures.
+
+    \b
+    Example:
+      pubsub-cluster queue show mail
+    """
+    with connect() as client:
+        found = client.queue_get(name)
+    emit_json(found) if as_json else click.echo(queue_text.page(found))
+
+
+@queue.command()
+@click.argument("name")
+@cluster_options
+@json_option
+def delete(connect: Callable[[], Client], name: str, as_json: bool) -> None:
+    """Delete a queue and its notifications.
+
+    \b
+    Example:
+      pubsub-cluster queue delete mail
+    """
+    with connect() as client:
+        if not client.queue_delete(name):
+            raise UnknownQueueError(
+                "no queue has this name", seen=name, remedy="See `pubsub-cluster queue list`."
+            )
+    emit_json({"name": name, "deleted": True}) if as_json else click.echo(f"Deleted the queue {name}.")
+
+
+@queue.command()
+@click.argument("name")
+@click.option(
+    "--max", "max_count", type=click.IntRange(1, RECEIVE_MAX), default=RECEIVE_DEFAULT, show_default=True,
+    metavar="N", help="Notifications to lease at a time.",
+)  # fmt: skip
+@click.option(
+    "--wait", "wait_s", **_SECONDS, help="Wait this long for the first; with --follow, for the next."
+)
+@click.option(
+    "--lease", "lease_s", **_SECONDS, default=LEASE_S_DEFAULT, show_default=True,
+    help="Deliver again what is not acknowledged in this time.",
+)  # fmt: skip
+@click.option("--follow", is_flag=True, help="Keep receiving, until Ctrl-C or until --wait passes in vain.")
+@click.option("--ack", "acknowledges", is_flag=True, help="Acknowledge notifications once they are written.")
+@cluster_options
+@json_option
+def receive(
+    connect: Callable[[], Client],
+    name: str,
+    max_count: int,
+    wait_s: float | None,
+    lease_s: float,
+    follow: bool,
+    acknowledges: bool,
+    as_json: bool,
+) -> None:
+    """Lease notifications and print them as JSON lines.
+
+    Settle them with `queue ack` or `queue nack`; until then their owners get no others. --ack acknowledges
+    whatever has been written, even to a pipe whose reader never gets to it. What cannot be written is handed
+    back.
+
+    \b
+    Example:
+      pubsub-cluster queue receive mail --follow --ack >> mail.ndjson
+      pubsub-cluster queue receive mail --wait 10 > batch.ndjson
+    """
+    if sys.stdout is None:
+        raise CallerError("standard output is closed", remedy="Redirect it to a file or a pipe.")
+    is_endless = follow and wait_s is None
+    count, is_lost = 0, False
+    with connect() as client:
+        while True:
+            try:
+                items = client.queue_receive(
+                    name, max=max_count, wait_s=WAIT_S_MAX if is_endless else wait_s or 0.0,
+                    lease_s=lease_s, raw=True,
+                )  # fmt: skip
+                _deliver(client, name, items, acknowledges)
+            except ReplyTimeoutError:
+                if not is_endless:
+                    raise
+                if not is_lost:
+                    note("The cluster does not answer; retrying. Press Ctrl-C to stop.")
+                is_lost = True
+                continue
+            count, is_lost = count + len(items), False
+            if not (is_endless or (follow and items)):
+                break
+    state = "acknowledged" if acknowledges else f"leased for {lease_s:g} s"
+    note(f"{counted(count, 'notification')} {state}." if count else "No notification is ready.")
+
+
+def _deliver(client: Client, name: str, items: Sequence[QueueItem], acknowledges: bool) -> None:
+    if not items:
+        return
+    try:
+        _write(items)
+    except BaseException:
+        client.queue_release(name, items)
+        raise
+    if acknowledges and (late_count := client.queue_ack(name, items)["late"]):
+        note(f"{counted(late_count, 'lease')} ended before the output was written; raise --lease.")
+
+
+def _write(items: Sequence[QueueItem]) -> None:
+    """Write JSON lines, or raise `OSError`."""
+    import msgspec
+
+    # Events are as published, so they may span lines. In JSON, a line break is never part of a value.
+    lines = [msgspec.json.encode(item).translate(None, b"\r\n") for item in items]
+    stream, rest = sys.stdout.buffer, memoryview(b"\n".join([*lines, b""]))
+    while rest:  # an unbuffered stream may take only a part
+        rest = rest[stream.write(rest) :]
+    stream.flush()
+
+
+@queue.command()
+@click.argument("name")
+@click.argument("receipts", nargs=-1, required=True)
+@cluster_options
+@json_option
+def ack(connect: Callable[[], Client], name: str, receipts: tuple[str, ...], as_json: bool) -> None:
+    """Remove notifications that have been handled.
+
+    With `-`, reads receipts or the output of `queue receive` from standard input, up to its end.
+
+    \b
+    Example:
+      pubsub-cluster queue ack mail - < batch.ndjson
+    """
+    given = list(_receipts(receipts))
+    with connect() as client:
+        counts = client.queue_ack(name, given)
+    _print_settled(counts, "Acknowledged", "may have been delivered again", as_json)
+
+
+@queue.command()
+@click.argument("name")
+@click.argument("receipts", nargs=-1, required=True)
+@click.option("--delay", "delay_s", **_SECONDS, default=0.0, help="Wait this long before the next attempt.")
+@click.option("--error", metavar="TEXT", help="What went wrong; a dead letter keeps it.")
+@cluster_options
+@json_option
+def nack(
+    connect: Callable[[], Client],
+    name: str,
+    receipts: tuple[str, ...],
+    delay_s: float,
+    error: str | None,
+    as_json: bool,
+) -> None:
+    """Report failed deliveries.
+
+    Each is repeated, or becomes a dead letter if this was its last attempt. `-` works as for `queue ack`.
+
+    \b
+    Example:
+      pubsub-cluster queue nack mail - --delay 60 --error 'mailbox full' < batch.ndjson
+    """
+    given = list(_receipts(receipts))
+    with connect() as client:
+        counts = client.queue_nack(name, given, delay_s=delay_s, error=error)
+    _print_settled(counts, "Reported as failed:", "changed nothing", as_json)
+
+
+def _receipts(arguments: Sequence[str]) -> Iterator[str]:
+    import msgspec
+
+    class Leased(msgspec.Struct):
+        receipt: str
+
+    leased = msgspec.json.Decoder(Leased)
+    for argument in arguments:
+        if argument != "-":
+            yield argument
+            continue
+        for number, line in enumerate(map(bytes.strip, sys.stdin.buffer), 1):
+            try:
+                if line:
+                    yield leased.decode(line).receipt if line.startswith(b"{") else line.decode()
+            except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+                raise CallerError(
+                    f"line {number} of the input has no receipt",
+                    seen=str(error),
+                    remedy="Pass the lines of `queue receive`, or one receipt per line. Nothing was settled.",
+                ) from None
+
+
+def _print_settled(counts: dict[str, int], verb: str, if_late: str, as_json: bool) -> None:
+    emit_json(counts) if as_json else click.echo(f"{verb} {counted(counts['settled'], 'notification')}.")
+    if counts["late"]:
+        note(f"{counted(counts['late'], 'receipt')} had no lease any more and {if_late}.")
+
+
+@queue.command()
+@click.argument("name")
+@click.option("--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one.")
+@click.option(
+    "--max", "max_count", type=click.IntRange(1), metavar="N",
+    help=f"List at most N [default: {RECEIVE_DEFAULT}; all with --json].",
+)  # fmt: skip
+@cluster_options
+@json_option
+def dead(connect: Callable[[], Client], name: str, after: int, max_count: int | None, as_json: bool) -> None:
+    """List dead letters, oldest first.
+
+    These are the notifications that have used up their attempts. --json prints one whole letter per line.
+
+    \b
+    Example:
+      pubsub-cluster queue dead mail
+      pubsub-cluster queue dead mail --json > dead.ndjson
+    """
+    left = max_count or (sys.maxsize if as_json else RECEIVE_DEFAULT)
+    shown: list[QueueItem] = []
+    with connect() as client:
+        while page := client.queue_dead_letters(
+            name, after=after, max=min(left + 1, DEAD_LETTERS_PER_PAGE), raw=True
+        ):
+            has_more, taken = len(page) > left, page[:left]
+            _write(taken) if as_json else shown.extend(taken)
+            left, after = left - len(taken), taken[-1].sequence if taken else after
+            if has_more:
+                break
+    if shown:
+        click.echo(queue_text.dead_letters(shown))
+    if page:
+        note(f"There are more; continue with --after {after}.")
+    elif not (shown or as_json):
+        note("There are no dead letters.")
+
+
+def _dead_letter_options(command: Callable[..., None]) -> Callable[..., None]:
+    command = click.option("--all", "takes_all", is_flag=True, help="All dead letters of the queue.")(command)
+    return click.argument("name")(click.argument("sequences", nargs=-1, type=click.IntRange(1))(command))
+
+
+def _selection(sequences: tuple[int, ...], takes_all: bool) -> tuple[int, ...] | None:
+    if bool(sequences) == takes_all:
+        raise click.UsageError("Specify either SEQUENCES, as `queue dead` lists them, or --all.")
+    return sequences or None
+
+
+def _print_count(verb: str, count: int, sequences: tuple[int, ...], as_json: bool) -> None:
+    emit_json({"count": count}) if as_json else click.echo(f"{verb} {counted(count, 'dead letter')}.")
+    if (missing_count := len(set(sequences)) - count) > 0:
+        note(f"No dead letter was found for {counted(missing_count, 'sequence')}.")
+
+
+@queue.command()
+@_dead_letter_options
+@cluster_options
+@json_option
+def replay(
+    connect: Callable[[], Client], name: str, sequences: tuple[int, ...], takes_all: bool, as_json: bool
+) -> None:
+    """Queue dead letters again, with new attempts.
+
+    \b
+    Example:
+      pubsub-cluster queue replay mail 17 18
+      pubsub-cluster queue replay mail --all
+    """
+    selection = _selection(sequences, takes_all)
+    with connect() as client:
+        _print_count("Replayed", client.queue_replay(name, selection), sequences, as_json)
+
+
+@queue.command()
+@_dead_letter_options
+@cluster_options
+@json_option
+def purge(
+    connect: Callable[[], Client], name: str, sequences: tuple[int, ...], takes_all: bool, as_json: bool
+) -> None:
+    """Delete dead letters.
+
+    \b
+    Example:
+      pubsub-cluster queue purge mail --all
+    """
+    selection = _selection(sequences, takes_all)
+    with connect() as client:
+        _print_count("Purged", client.queue_purge(name, selection), sequences, as_json)
+
+
+@queue.command("rotate-secret")
+@click.argument("name")
+@cluster_options
+@json_option
+def rotate_secret(connect: Callable[[], Client], name: str, as_json: bool) -> None:
+    """Replace a webhook's secret and print the new one.
+
+    For a day, requests are also signed with the previous secret.
+
+    \b
+    Example:
+      pubsub-cluster queue rotate-secret orders > orders.secret
+    """
+    with connect() as client:
+        secret = client.queue_rotate_secret(name)
+    emit_json({"secret": secret}) if as_json else click.echo(secret)
+    note(SECRET_NOTE)
+
+
+@queue.command()
+@click.argument("name")
+@cluster_options
+@json_option
+def resume(connect: Callable[[], Client], name: str, as_json: bool) -> None:
+    """End a webhook's suspension and all retry delays.
+
+    \b
+    Example:
+      pubsub-cluster queue resume orders
+    """
+    with connect() as client:
+        found = client.queue_resume(name)
+    waiting = counted(found["backlog"], "notification")
+    emit_json(found) if as_json else click.echo(f"Resumed the queue {name}, with {waiting}.")

@@ -1,0 +1,123 @@
+"""Queues and dead letters as text for a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from pubsub_cluster.cli.output.render import counted, fields, number, size, table, terminal_width
+from pubsub_cluster.cli.output.timestamps import format_timestamp
+
+if TYPE_CHECKING:
+    from pubsub_cluster.client import QueueItem
+
+OWNERS_SHOWN = 10
+
+
+def age(seconds: float | None) -> str | None:
+    """Return a duration as hours, minutes and seconds."""
+    return None if seconds is None else str(timedelta(seconds=int(seconds)))
+
+
+def listing(queues: Sequence[dict[str, Any]]) -> str:
+    """Return a table of queues."""
+    headers = ("name", "backlog", "oldest", "leased", "dead", "dropped", "in/s", "out/s", "delivery")
+    rows = [
+        (
+            one["name"],
+            one["backlog"],
+            age(one["oldest_age_s"]),
+            *(
+                one[key]
+                for key in ("leased", "dead_letters", "dropped", "queued_per_s", "acknowledged_per_s")
+            ),
+            _delivery(one),
+        )
+        for one in queues
+    ]
+    return table(headers, rows, width_max=terminal_width())
+
+
+def settings(queue: dict[str, Any]) -> str:
+    """Return a queue's settings, with its secret if that is new."""
+    return fields(_settings(queue))
+
+
+def page(queue: dict[str, Any]) -> str:
+    """Return a queue's settings and figures."""
+    shown = {"name": queue["name"], "tenant": queue["tenant"], **_settings(queue)}
+    if queue["suspended"]:
+        shown["suspended"] = (
+            f"{queue['suspended']}; end it with `pubsub-cluster queue resume {queue['name']}`"
+        )
+    totals = ("queued", "delivered", "acknowledged", "failed")
+    shown |= {
+        "backlog": f"{queue['backlog']:,} ({queue['leased']:,} leased, {size(queue['size_bytes'])})",
+        "oldest": age(queue["oldest_age_s"]),
+        **{key: queue[key] for key in ("dead_letters", "dropped", "consumers")},
+        "per_second": f"{number(queue['queued_per_s'])} queued, "
+        f"{number(queue['acknowledged_per_s'])} acknowledged",
+        "since_the_start": ", ".join(f"{queue[key]:,} {key}" for key in totals)
+        + f", {counted(queue['refused'], 'publication')} refused",
+    }
+    if error := queue["last_error"]:
+        shown["last_error"] = f"{_second(error['at'])}  {error['message']}"
+    return fields(shown)
+
+
+def dead_letters(items: Sequence[QueueItem]) -> str:
+    """Return a table of dead letters whose events are undecoded."""
+    rows = [
+        # A sequence is typed into other commands, so it has no separators.
+        (
+            str(one.sequence),
+            one.owner,
+            _second(one.matched_at),
+            one.attempt,
+            one.error,
+            str(one.event, "utf-8"),
+        )
+        for one in items
+    ]
+    headers = ("sequence", "owner", "matched", "attempts", "error", "event")
+    return table(headers, rows, width_max=terminal_width())
+
+
+def _settings(queue: dict[str, Any]) -> dict[str, Any]:
+    when_full = "refuse publications" if queue["on_full"] == "refuse" else "drop the oldest"
+    shown = {
+        "owners": _owners(queue),
+        "include": queue["include"],
+        "digest": f"{number(queue['digest_s'])} s" if queue["digest_s"] else "none",
+        "attempts": queue["attempts_max"],
+        "when_full": f"{when_full}, at {counted(queue['backlog_max'], 'notification')}",
+    }
+    if hook := queue["webhook"]:
+        unit = f"arrays of up to {hook['batch_max']:,} {hook['body']}s"
+        shown["webhook"] = hook["url"]
+        shown["posts"] = (
+            f"{unit if hook['batch_max'] > 1 else 'one ' + hook['body'] + ' each'}, "
+            f"{hook['concurrency']} at a time, within {hook['timeout_s']:g} s"
+        )
+        shown["headers"] = hook["headers"]
+    if queue.get("secret"):
+        shown["secret"] = queue["secret"]
+    return shown
+
+
+def _owners(queue: dict[str, Any]) -> str:
+    if owners := queue["owners"]:
+        more = f" and {len(owners) - OWNERS_SHOWN:,} more" if len(owners) > OWNERS_SHOWN else ""
+        return ", ".join(f'"{owner}"' for owner in owners[:OWNERS_SHOWN]) + more
+    return f'all that start with "{queue["owner_prefix"]}"' if queue["owner_prefix"] else "all"
+
+
+def _delivery(queue: dict[str, Any]) -> str:
+    if queue["suspended"]:
+        return "suspended"
+    return "webhook" if queue["webhook"] else counted(queue["consumers"], "consumer")
+
+
+def _second(instant_us: int) -> str:
+    return format_timestamp(instant_us - instant_us % 1_000_000)

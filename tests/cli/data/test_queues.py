@@ -1,0 +1,126 @@
+"""The `queue` commands against a real cluster."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.cli.main import cli
+
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("queue-commands")]
+OWNER = "ann\x1b[2J"
+HOOK = "http://127.0.0.1:9/hook"  # never called: its queue gets no notification
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(pin=False) as started:
+        with started.client() as client:
+            client.subscribe("n >= 0", owner=OWNER)
+        yield started
+
+
+@pytest.fixture
+def client(cluster):
+    with cluster.client() as connected:
+        yield connected
+        connected.queue_delete("q")
+
+
+@pytest.fixture
+def queue(cluster):
+    def run(*arguments, text="", exit_code=0):
+        done = CliRunner().invoke(cli, ["queue", *arguments, "--data", str(cluster.data_dir)], input=text)
+        assert done.exit_code == exit_code, done.output
+        assert "\x1b" not in done.output
+        return done
+
+    return run
+
+
+def lines(done):
+    return [json.loads(line) for line in done.stdout.splitlines()]
+
+
+def test_a_queue_is_created_shown_and_deleted(cluster, client, queue):
+    assert "no queues" in queue("list").stderr
+    assert "Created the queue q" in queue("put", "q", "--owner", OWNER, "--digest", "60").stdout
+    client.publish([{"n": 1}, {"n": 2}])
+    assert queue("list").stdout.splitlines()[2].split()[:2] == ["q", "2"]
+    assert "2 (0 leased" in queue("show", "q").stdout
+    assert lines(queue("show", "q", "--json"))[0]["digest_s"] == 60
+    assert (
+        "1 (backlog 2, oldest 0:"
+        in CliRunner().invoke(cli, ["status", "--data", str(cluster.data_dir)]).stdout
+    )
+    assert "Updated" in queue("put", "q").stdout and "2 notifications" in queue("resume", "q").stdout
+    queue("delete", "q")
+    assert lines(queue("delete", "q", "--json", exit_code=1))[0]["error"]["code"] == "unknown_queue"
+
+
+def test_received_lines_can_be_passed_to_ack(client, queue):
+    queue("put", "q")
+    client.publish(b'[{\n"n": 1,\r\n"text": "a\\nb"\n}, {"n": 2}]')
+    received = queue("receive", "q")
+    assert [one["event"] for one in lines(received)] == [{"n": 1, "text": "a\nb"}, {"n": 2}]
+    assert "line 3" in queue("ack", "q", "-", text=received.stdout + "{}\n", exit_code=1).stderr
+    assert lines(queue("ack", "q", "-", "--json", text=received.stdout)) == [{"settled": 2, "late": 0}]
+    assert client.queue_get("q")["backlog"] == 0
+
+
+def test_following_acknowledges_what_it_prints(client, queue):
+    queue("put", "q")
+    client.publish([{"n": n} for n in range(5)])
+    followed = queue("receive", "q", "--follow", "--ack", "--max", "2", "--wait", "0")
+    assert [one["event"]["n"] for one in lines(followed)] == list(range(5))
+    assert client.queue_get("q")["backlog"] == 0
+
+
+@pytest.mark.parametrize("redirection", ["", ">/dev/full", ">&-"])
+def test_what_cannot_be_written_is_handed_back(cluster, client, redirection):
+    client.queue_put("q")
+    client.publish([{"n": 1}])
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = f'"$0" -m pubsub_cluster.cli queue receive q --ack --follow --data "$1" {redirection}'
+    with open(writer, "wb") as closed_pipe:
+        done = subprocess.run(
+            ["sh", "-c", f"exec {command}", sys.executable, cluster.data_dir],
+            stdout=closed_pipe, stderr=subprocess.PIPE, text=True, timeout=60,
+        )  # fmt: skip
+    assert done.returncode == bool(redirection) and "Traceback" not in done.stderr
+    assert [item.attempt for item in client.queue_receive("q", wait_s=10)] == [1]
+
+
+def test_dead_letters_are_listed_replayed_and_purged(client, queue):
+    queue("put", "q", "--attempts-max", "1")
+    client.publish([{"n": n} for n in range(3)])
+    for _ in range(3):
+        [item] = lines(queue("receive", "q", "--max", "1"))
+        queue("nack", "q", item["receipt"], "--error", "mailbox full")
+    first, second, _ = (str(one["sequence"]) for one in lines(queue("dead", "q", "--json")))
+    page = queue("dead", "q", "--max", "2")
+    assert page.stdout.count("mailbox full") == 2 and f"--after {second}" in page.stderr
+    assert queue("dead", "q", "--after", second).stderr == ""
+    queue("purge", "q", exit_code=2)
+    replayed = queue("replay", "q", first, "999")
+    assert "Replayed 1 dead letter" in replayed.stdout and "1 sequence" in replayed.stderr
+    assert lines(queue("purge", "q", "--all", "--json")) == [{"count": 2}]
+    assert [one["event"] for one in lines(queue("receive", "q"))] == [{"n": 0}]
+
+
+def test_a_webhook_shows_its_secret_once_and_header_values_never(client, queue, tmp_path):
+    (tmp_path / "headers").write_text("X-Key: hunter2\n\n")
+    hook = ("put", "q", "--owner", "nobody", "--webhook", HOOK, "--webhook-timeout", "3")
+    created = queue(*hook, "--header", f"@{tmp_path / 'headers'}", "--header", "X-Team: a:b").output
+    assert "whsec_" in created and "X-Key, X-Team" in created and "within 3 s" in created
+    assert queue("rotate-secret", "q").stdout.startswith("whsec_")
+    shown = queue("show", "q").output + queue(*hook, "--header", "hunter2", exit_code=2).output
+    assert "whsec_" not in shown and "hunter2" not in shown + created
+    assert "require --webhook" in queue("put", "q", "--batch-max", "5", exit_code=2).stderr
