@@ -32,6 +32,19 @@ def test_two_subscribers_and_a_publisher() -> None:
     assert all("'ACME'" in event for event in ann)
 
 
+def test_the_saved_search_site_sends_one_digest_per_user() -> None:
+    program = EXAMPLES / "saved_searches.py"
+    assert len(program.read_text().splitlines()) < 100
+    _, *mails = output_of(sys.executable, str(program)).split("To: ")
+    ann, bob = sorted(mails)
+    assert ann.startswith("ann@example.com") and re.findall(r"^\* (.+?),.*\((.+)\)$", ann, re.MULTILINE) == [
+        ("Studio with balcony", "Cheap in Berlin, With a balcony"),
+        ("Quiet attic", "Cheap in Berlin"),
+        ("Old flat with balcony", "With a balcony"),
+    ]
+    assert bob.startswith("bob@example.com") and bob.count("(Family homes)") == 2
+
+
 def test_a_client_in_another_language() -> None:
     node = shutil.which("node")
     if node is None:
