@@ -71,6 +71,7 @@ class Consumed:
     delivered: int = 0
     refused: int = 0
     last_error: dict[str, Any] | None = None
+    was_found_empty: bool = False  # by the last `receive`, and nothing has been queued since
 
     def consumer_count(self, now_s: float) -> int:
         """Return how many connections have asked for notifications recently."""
@@ -157,6 +158,7 @@ class Consumers:
         consumed = self.of(queue)
         if len(consumed.waiters) >= WAITERS_MAX:
             raise BusyError("too many consumers wait for this queue", limit=WAITERS_MAX, retry_after_s=1.0)
+        consumed.was_found_empty = False
         consumed.seen_s.pop(identity, None)
         consumed.seen_s[identity] = now_s
         consumed.consumer_count(now_s)
@@ -250,6 +252,7 @@ class Consumers:
                 if waiter.deadline_s <= end_s:
                     empty = _Gathering(consumed, waiter.identity, waiter.request, 0, deque())
                     self._answer(empty, more=is_indexing)
+                    consumed.was_found_empty = True
 
     def _index(self, consumed: Consumed, waiter: Waiter, now_s: float) -> bool:
         """Index what a waiter needs; return False if that continues later."""
@@ -315,6 +318,8 @@ class Consumers:
             prefix = f"{definition.token}-{gathering.lease:x}-"
             others["receipts"] = [f"{prefix}{sequence}" for sequence in sequences]
             others |= {"digests": definition.settings.digest_s > 0, "more": more}
+            if definition.settings.webhook is not None:  # its sender may not have seen the latest change
+                others["version"] = gathering.consumed.leases.queue.version
         reply = Reply(fields | others, [encode_blocks(gathering.blocks)])
         return self._offer(gathering.identity, reply.frames(gathering.request))
 

@@ -57,6 +57,8 @@ class Queue:
         Never reused.
     owner : str
         Of a receiver, qualified; empty for a named queue.
+    version : int
+        Differs for each definition of any queue since the start.
     acked : int
         The last sequence that a receiver has acknowledged.
     head, kept, next : int
@@ -74,6 +76,7 @@ class Queue:
     owner: str
     name: str
     definition: Definition | None = None
+    version: int = 0
     acked: int = 0
     head: int = 1
     kept: int = 0
@@ -222,7 +225,7 @@ class Queues:
             self._named_counts[queue.tenant] += change
 
     def _select(self, queue: Queue, on: bool) -> None:
-        self.revision += 1
+        queue.version = self.revision = self.revision + 1
         change = _add if on else _discard
         if queue.definition is None:
             change(self._by_owner, queue.owner, queue)

@@ -269,9 +269,11 @@ class DurableService:
                 if queue.definition is None:
                     self.sender.wake(queue)
                     continue
-                self.consumers.of(queue).queued.add(count, now_s)
+                consumed = self.consumers.of(queue)
+                consumed.queued.add(count, now_s)
                 self.consumers.wake(queue)
-                if queue.waiting_count - queue.dead_count <= count:
+                if queue.waiting_count - queue.dead_count <= count or consumed.was_found_empty:
+                    consumed.was_found_empty = False
                     self.on_backlog(queue)
         else:
             self.outbox.failed(number)

@@ -76,6 +76,7 @@ class WebhookFeed:
             "tenant": tenant,
             "name": name,
             "token": found.token,
+            "version": queue.version,
             "webhook": msgspec.to_builtins(found.settings.webhook),
             "secrets": [found.secret, *previous],
             "previous_until": found.previous_until,
