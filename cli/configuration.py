@@ -35,11 +35,12 @@ OPTIONS: Final = {
     "http": "--http",
     "http_cert": "--http-cert",
     "http_key": "--http-key",
+    "webhook_allow": "--webhook-allow",
 }
 KINDS: Final = {
     "Path": "text", "Path | None": "text", "str": "text", "str | None": "text",
     "int": "integer", "float": "number", "bool": "true or false", "Limits": "table",
-    "Schema": "table, or the name of a JSON file",
+    "Schema": "table, or the name of a JSON file", "Sequence[str]": "list of text",
 }  # fmt: skip
 # One declaration for each domain, an event's value and an expression about it.
 DOMAINS: Final[tuple[tuple[dict[str, Any], Any, str], ...]] = (

@@ -61,7 +61,9 @@ from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.coordinator.watchdog import Watchdog, Watched
+from pubsub_cluster.coordinator.webhook_process import WebhookProcess
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.cpus import pinnable_cpus
 
 
@@ -178,8 +180,9 @@ class Components:
             feed=self.webhook_feed,
             limits=config.limits,
             reply=frontend.send,
-            check_webhook=lambda webhook: None,
+            check_webhook=AddressPolicy(config.webhook_allow).check,
         )
+        self.webhooks = WebhookProcess(config, self.backend, lambda: self.webhook_feed.has_webhooks)
 
     def _open_handlers(self) -> None:
         resources = self.resources
@@ -273,6 +276,7 @@ class Components:
             "coordinator_load": self.load.status(),
             "refusals": self.refusals.status(),
             "http": None if self.gateway is None else self.gateway.status,
+            "webhooks": self.webhooks.status(),
             "watchdog": self.watchdog.status(),
             "incidents": self.incidents.status(),
             "notifications_missed": self.listen_handler.missed_count,
@@ -301,6 +305,7 @@ class Components:
         yield Watched("keeper", self.maintenance.pid)
         yield self.retained.watched(now_s)
         yield self._compiler.watched()
+        yield self.webhooks.watched()
         if self.gateway is not None:
             yield self.gateway.watched()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
 from pubsub_cluster.protocol.paths import records_endpoint
+from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.messages import BATCH_DEADLINE_S
 
@@ -114,6 +116,8 @@ class ClusterConfig:
         Address of the HTTP API and web console, ``host:port``. Port 0 picks a free one.
     http_cert, http_key : str or None
         PEM files with the certificate chain and private key for HTTPS. The key may be in the first file.
+    webhook_allow : sequence of str
+        Networks, addresses and host names that webhooks may reach besides public addresses.
     engine : str
         Matching engine: `layout`, or the name of an algorithm from the papers, for comparisons. Those hold at
         most 100,000 subscriptions, may support only part of the language, and do not support tuning or
@@ -154,6 +158,7 @@ class ClusterConfig:
     http_cert: str | None = None
     http_key: str | None = None
     queues_max: int = 100_000
+    webhook_allow: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:
@@ -172,6 +177,7 @@ class ClusterConfig:
         if (self.http_key and not self.http_cert) or (self.http_cert and self.http is None):
             raise StartError("incomplete HTTPS settings", remedy="Give --http, --http-cert and --http-key.")
         self._check_engine()
+        self._check_webhook_allow()
         for name in MINIMUMS:
             check_bounds(name, getattr(self, name))
         if self.limits.events_per_batch_max > EVENTS_PER_BATCH_CEILING:
@@ -200,6 +206,16 @@ class ClusterConfig:
                 seen=self.engine,
                 remedy="Omit either --engine or --layout.",
             )
+
+    def _check_webhook_allow(self) -> None:
+        if not isinstance(self.webhook_allow, list | tuple):
+            raise StartError(
+                "the setting `webhook_allow` is not a list",
+                seen=self.webhook_allow,
+                remedy='For example: ["10.0.0.0/8", "hooks.internal"].',
+            )
+        AddressPolicy(self.webhook_allow)
+        object.__setattr__(self, "webhook_allow", tuple(self.webhook_allow))  # JSON and TOML give a list
 
     @property
     def workers(self) -> int:

@@ -106,10 +106,13 @@ class Coordinator:
             while not self._stopping and self._parent_pid in (None, os.getppid()):
                 self._serve_once()
             log.info("stopping after the accepted requests are answered", extra=event("stopping"))
+            parts.webhooks.stop()
             if parts.gateway is not None and (self._stop_asked or not self._stopping):
                 parts.gateway.stop()  # its open requests still need answers
                 while parts.gateway.is_running:
                     self._serve_once()
+            while parts.webhooks.pid is not None:  # it still reports outcomes
+                self._serve_once()
             self._router.refuses_work = True
             drained_s = time.monotonic() + DRAIN_S_MAX
             while not (parts.changes.idle and parts.publishing.idle) and time.monotonic() < drained_s:
@@ -214,6 +217,7 @@ class Coordinator:
         parts.delivery.tick(now_s)
         parts.durable.tick(now_s)
         parts.webhook_feed.tick(now_s)
+        parts.webhooks.tick(now_s)
         parts.watchdog.tick(now_s)
         parts.incidents.tick(now_s)
         parts.retained.tick(now_s)

@@ -51,6 +51,8 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append(f"frozen, and about to be replaced: {', '.join(frozen)}")
     if (gateway := status.get("http")) and gateway["pid"] is None:
         warnings.append("the HTTP gateway is restarting")
+    if (webhooks := status.get("webhooks")) and webhooks["pid"] is None:
+        warnings.append("the webhook process is restarting")
     for kind, count in status.get("incidents", {}).items():
         warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")
     if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):

@@ -65,6 +65,10 @@ class Child:
         """Kill the process; its end is then seen on `exit_fd`."""
         self._process.kill()
 
+    def terminate(self) -> None:
+        """Send SIGTERM."""
+        self._process.terminate()
+
     def reap(self) -> int:
         """Collect an ended process; return its exit status."""
         status = self._process.wait()

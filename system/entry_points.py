@@ -11,6 +11,7 @@ from types import ModuleType
 SUPERVISOR_MODULE = "pubsub_cluster.coordinator.supervisor"
 COORDINATOR_MODULE = "pubsub_cluster.coordinator.main"
 GATEWAY_MODULE = "pubsub_cluster.gateway.process"
+WEBHOOKS_MODULE = "pubsub_cluster.gateway.webhooks.process"
 WORKER_MODULE = "pubsub_cluster.workers.process"
 TUNER_MODULE = "pubsub_cluster.tuner.process"
 RETAINER_MODULE = "pubsub_cluster.workers.retained.process"

@@ -77,6 +77,13 @@ LOG_TAIL_LINES = 8
 @click.option("--http-cert", metavar="FILE", help="Serve HTTPS with this PEM certificate chain.")
 @click.option("--http-key", metavar="FILE", help="The certificate's private key, if it is in another file.")
 @click.option(
+    "--webhook-allow",
+    metavar="NETWORK|HOST",
+    multiple=True,
+    callback=lambda context, option, given: given or None,
+    help="Let webhooks reach this network or host besides public addresses; repeatable.",
+)
+@click.option(
     "--durability",
     type=click.Choice(["full", "normal"]),
     help="`full` survives a power loss, `normal` only a process crash.",
@@ -291,10 +298,11 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
 
 
 def process_ids(status: dict[str, Any]) -> dict[str, int]:
-    """Return the process ids that a status names: coordinator, tuner, workers, gateway."""
+    """Return the process ids that a status names: coordinator, tuner, workers, gateway, webhooks."""
     found = {"coordinator": status.get("pid"), "tuner": status.get("tuner", {}).get("pid")}
     found.update((f"worker {worker['worker']}", worker["pid"]) for worker in status.get("workers", []))
     found["gateway"] = (status.get("http") or {}).get("pid")
+    found["webhooks"] = (status.get("webhooks") or {}).get("pid")
     return {name: int(pid) for name, pid in found.items() if pid is not None}
 
 

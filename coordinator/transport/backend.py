@@ -20,6 +20,7 @@ from pubsub_cluster.system.entry_points import (
     EXPRESSION_COMPILER_MODULE,
     RETAINER_MODULE,
     TUNER_MODULE,
+    WEBHOOKS_MODULE,
     WORKER_MODULE,
 )
 from pubsub_cluster.system.fault_points import fault_point
@@ -35,6 +36,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 TUNER = None  # stands for the tuner where a worker index is expected
 RETAINER = -1  # and for the process that retains events
 COMPILER = -2  # and for the one that compiles expensive expressions
+WEBHOOKS = -3  # and for the one that sends webhooks
 WORKER_NICENESS = 5
 """Workers run below the single-threaded coordinator, which would otherwise get too little CPU for
 subscription changes when matching saturates all cores."""
@@ -50,7 +52,7 @@ class ChildHandler(Protocol):
 
 
 class Backend:
-    """Manages child processes, keyed by worker index, `TUNER`, `RETAINER` or `COMPILER`.
+    """Manages child processes, keyed by worker index, `TUNER`, `RETAINER`, `COMPILER` or `WEBHOOKS`.
 
     Parameters
     ----------
@@ -77,13 +79,16 @@ class Backend:
         self._low_priority: set[int | None] = set()  # workers to start at low priority
         self._places: dict[int | None, int] = {}
         self._handlers: dict[int | None, ChildHandler] = {}
+        self._arguments: dict[int | None, list[str]] = {}
         self.pinned: dict[int, int | None] = {}
 
     # ---- processes -----------------------------------------------------------------------------
 
-    def attach(self, child: int, handler: ChildHandler) -> None:
-        """Route a child's messages and death to a dedicated handler."""
+    def attach(self, child: int, handler: ChildHandler, arguments: list[str] | None = None) -> None:
+        """Route a child's messages and death to a dedicated handler; `arguments` replace ``--endpoint``."""
         self._handlers[child] = handler
+        if arguments is not None:
+            self._arguments[child] = arguments
 
     def spawn(self, child: int | None, at_s: float, low_priority: bool = False, place: int = 0) -> None:
         """Start this child at a monotonic time (at the next `spawn_due` after it).
@@ -99,7 +104,7 @@ class Backend:
             if at_s > now_s:
                 continue
             del self._due[child]
-            arguments = ["--endpoint", self._endpoint]
+            arguments = self._arguments.get(child, ["--endpoint", self._endpoint])
             is_worker, low_priority = child is not None and child >= 0, child in self._low_priority
             if is_worker and child is not None:
                 arguments += ["--worker", str(child)]
@@ -129,6 +134,10 @@ class Backend:
         """Kill a child; its death is reported like any other."""
         if child in self._children:
             self._children[child].kill()
+
+    def terminate(self, child: int) -> None:
+        """Ask a running child to exit, with SIGTERM."""
+        self._children[child].terminate()
 
     def forget(self, child: int) -> None:
         """Cancel a pending start and drop the child's state."""
@@ -209,7 +218,7 @@ class Backend:
         for child in list(self._children):
             if child is None:
                 self.send_tuner(tuner_wire.TunerShutdown())
-            elif child == COMPILER:
+            elif child in (COMPILER, WEBHOOKS):
                 self.kill(child)  # it has no state
             elif child == RETAINER:
                 self.send(child, retainer_wire.encode(retainer_wire.RetainerShutdown()))
@@ -237,7 +246,12 @@ class Backend:
 
 
 def _module(child: int | None) -> str:
-    modules = {TUNER: TUNER_MODULE, RETAINER: RETAINER_MODULE, COMPILER: EXPRESSION_COMPILER_MODULE}
+    modules = {
+        TUNER: TUNER_MODULE,
+        RETAINER: RETAINER_MODULE,
+        COMPILER: EXPRESSION_COMPILER_MODULE,
+        WEBHOOKS: WEBHOOKS_MODULE,
+    }
     return modules.get(child, WORKER_MODULE)
 
 
@@ -247,4 +261,5 @@ def _identity(child: int | None, process: Child) -> bytes:
 
 
 def _name(child: int | None) -> str:
-    return {TUNER: "tuner", RETAINER: "retainer", COMPILER: "compiler"}.get(child, f"worker {child}")
+    names = {TUNER: "tuner", RETAINER: "retainer", COMPILER: "compiler", WEBHOOKS: "webhooks"}
+    return names.get(child, f"worker {child}")

@@ -50,6 +50,8 @@ CONFINED = {
         "client/transport/multicast_reader.py",
         "benchmarks/reproductions/lesub/times.py",
     ),
+    "aiohttp": ("gateway/webhooks/", "benchmarks/"),
+    "standardwebhooks": (),
     "click": ("cli/",),
     "rich": ("cli/",),
     "matplotlib": ("cli/", "benchmarks/"),

@@ -1,0 +1,1 @@
+"""The process that posts the notifications of queues with a webhook."""

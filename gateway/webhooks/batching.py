@@ -1,0 +1,39 @@
+"""Divides received notifications into requests, and requests into lanes that may run concurrently."""
+
+from __future__ import annotations
+
+from itertools import groupby
+from operator import attrgetter
+from typing import TypeAlias
+
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems
+
+Batch: TypeAlias = list[QueueItem]
+"""The notifications of one request."""
+Lane: TypeAlias = list[Batch]
+"""Requests to be sent one after another. All of an owner's notifications are in one lane."""
+
+
+def lanes_of(items: QueueItems, batch_max: int, is_digest: bool) -> list[Lane]:
+    """Arrange the items of one receive.
+
+    Outside digests, a batch holds notifications of one attempt, so that new ones do not join a retry.
+    """
+    groups = items.by_owner().values()
+    if is_digest:
+        return [[group] for group in groups]
+    if batch_max == 1:
+        return [[[item] for item in group] for group in groups]
+    lanes: list[Lane] = []
+    unfilled: dict[int, Batch] = {}  # by attempt; shared by owners who need only one request
+    for group in groups:
+        runs = [list(run) for _, run in groupby(group, attrgetter("attempt"))]
+        lane = [run[first : first + batch_max] for run in runs for first in range(0, len(run), batch_max)]
+        if len(lane) == 1:
+            shared = unfilled.get(group[0].attempt)
+            if shared is not None and len(shared) + len(group) <= batch_max:
+                shared += group
+                continue
+            unfilled[group[0].attempt] = lane[0]
+        lanes.append(lane)
+    return lanes

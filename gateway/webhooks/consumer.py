@@ -1,0 +1,118 @@
+"""Receives from one queue of any tenant, keeps the leases alive, and settles in bulk."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
+from pubsub_cluster.client.session import Session
+from pubsub_cluster.language.errors import PubSubError, UnknownQueueError
+from pubsub_cluster.protocol.messages import Message, Op
+from pubsub_cluster.protocol.queues import RECEIPTS_MAX
+
+LEASE_S = 15.0  # how long a killed process delays what it held
+EXTEND_INTERVAL_S = 3.0
+WAIT_S = 1.5
+LINGER_S = 0.025  # how long an outcome waits for others to share its request
+log = logging.getLogger("pubsub_cluster.webhooks")
+
+
+class Outcome(NamedTuple):
+    """The fields of a ``settle`` request."""
+
+    action: str
+    delay_s: float = 0.0
+    error: str | None = None
+
+
+ACK, RELEASE = Outcome("ack"), Outcome("release")
+
+
+class Consumer:
+    """The leases held on one queue. `run` must be running while there are any."""
+
+    def __init__(self, session: Session, tenant: str, name: str) -> None:
+        self._session = session
+        self._queue = {"tenant": tenant, "name": name}
+        self._held: set[str] = set()
+        self._outcomes: defaultdict[Outcome, list[str]] = defaultdict(list)
+        self._is_due = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_closed = False
+
+    async def receive(self, count_max: int, version: int) -> QueueItems | None:
+        """Lease notifications, waiting a moment for the first. Their JSON stays encoded.
+
+        Returns None if the queue's settings are no longer those of `version`.
+        """
+        reply = await self._ask(Op.RECEIVE, {"max": count_max, "wait_s": WAIT_S, "lease_s": LEASE_S})
+        if reply.header.get("version") != version:
+            await self._send(RELEASE._asdict(), reply.header["receipts"])
+            return None
+        self._held.update(reply.header["receipts"])
+        return items_of(reply, raw=True)
+
+    async def has_backlog(self) -> bool:
+        """Return whether anything is left, such as notifications that wait for a retry."""
+        return bool((await self._ask(Op.QUEUE, {"action": "get"})).header["result"]["backlog"])
+
+    async def suspend(self, error: str) -> None:
+        """Make the queue hand out nothing until it is resumed."""
+        await self._ask(Op.QUEUE, {"action": "suspend", "error": error})
+
+    def settle(self, items: Iterable[QueueItem], outcome: Outcome) -> None:
+        """Report an outcome within `LINGER_S`."""
+        self._outcomes[outcome] += [item.receipt for item in items if item.receipt]
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(LINGER_S, self._is_due.set)
+
+    def flush(self) -> None:
+        """Report the outcomes now."""
+        if self._outcomes:
+            self._is_due.set()
+
+    def close(self) -> None:
+        """Make `run` report the outcomes, release everything else and return."""
+        self._is_closed = True
+        self._is_due.set()
+
+    async def run(self) -> None:
+        """Send outcomes and extend leases until closed."""
+        loop = asyncio.get_running_loop()
+        extend_at_s = loop.time() + EXTEND_INTERVAL_S
+        while not self._is_closed:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(extend_at_s):
+                    await self._is_due.wait()
+            await self._send_outcomes()
+            if loop.time() >= extend_at_s:
+                extend_at_s = loop.time() + EXTEND_INTERVAL_S
+                await self._send({"action": "extend", "lease_s": LEASE_S}, list(self._held))
+        await self._send_outcomes()
+        await self._send(RELEASE._asdict(), list(self._held))
+
+    async def _send_outcomes(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        outcomes, self._outcomes, self._timer = self._outcomes, defaultdict(list), None
+        self._is_due.clear()
+        for receipts in outcomes.values():
+            self._held.difference_update(receipts)
+        await asyncio.gather(*(self._send(one._asdict(), receipts) for one, receipts in outcomes.items()))
+
+    async def _send(self, fields: Mapping[str, Any], receipts: list[str]) -> None:
+        try:
+            for first in range(0, len(receipts), RECEIPTS_MAX):
+                await self._ask(Op.SETTLE, {**fields, "receipts": receipts[first : first + RECEIPTS_MAX]})
+        except UnknownQueueError:
+            pass
+        except PubSubError as error:
+            log.warning("queue %r may repeat %d notifications: %s", self._queue["name"], len(receipts), error)
+
+    async def _ask(self, op: Op, fields: Mapping[str, Any]) -> Message:
+        return await self._session.ask(op, {**self._queue, **fields})

@@ -1,0 +1,60 @@
+"""When to try a notification again, and when to leave a failing target alone."""
+
+from __future__ import annotations
+
+import random
+from datetime import UTC
+from email.utils import parsedate_to_datetime
+
+DELAYS_S = (5, 30, 120, 300, 900, 1_800, 3_600, 7_200, 14_400, 18_000, 18_000, 21_600)
+"""After each failed attempt; the last one repeats. They add up to just under a day."""
+JITTER = 0.2
+RETRY_AFTER_S_MAX = 3_600.0
+FAILURES_BEFORE_PAUSE = 16
+PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 30.0
+
+
+def retry_delay_s(attempt: int) -> float:
+    """Return how long to wait after this attempt, counted from 1, has failed."""
+    return _with_jitter(DELAYS_S[min(attempt, len(DELAYS_S)) - 1])
+
+
+def retry_after_s(header: str, now_s: float) -> float:
+    """Return the wait that a ``Retry-After`` header asks for, within bounds; 0 if it is invalid."""
+    header = header.strip()
+    try:
+        if header.isascii() and header.isdigit():
+            wait_s = float(header)
+        else:
+            date = parsedate_to_datetime(header)
+            wait_s = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now_s
+    except (ValueError, OverflowError):
+        return 0.0
+    return min(max(wait_s, 0.0), RETRY_AFTER_S_MAX)
+
+
+class Breaker:
+    """Pauses a target that fails again and again, or that asks for a pause.
+
+    Retry delays apply per owner, so they alone would not protect a target with many owners.
+    """
+
+    def __init__(self) -> None:
+        self.paused_until_s = 0.0
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget the failures. A pause that has begun still applies."""
+        self._failure_count, self._pause_s = 0, PAUSE_S_MIN
+
+    def failed(self, now_s: float, asked_s: float = 0.0) -> None:
+        """Count a failed request; `asked_s` is its ``Retry-After``."""
+        self._failure_count += 1
+        if self._failure_count >= FAILURES_BEFORE_PAUSE and now_s >= self.paused_until_s:
+            self.paused_until_s = now_s + _with_jitter(self._pause_s)
+            self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
+        self.paused_until_s = max(self.paused_until_s, now_s + asked_s)
+
+
+def _with_jitter(delay_s: float) -> float:
+    return delay_s * random.uniform(1 - JITTER, 1)

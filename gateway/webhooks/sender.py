@@ -1,0 +1,235 @@
+"""Drains one queue into its webhook: each owner's notifications in order, and owners concurrently."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import time
+from collections import deque
+from collections.abc import Callable
+from itertools import chain
+
+import msgspec
+
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems
+from pubsub_cluster.client.session import Session
+from pubsub_cluster.gateway.webhooks.batching import Batch, Lane, lanes_of
+from pubsub_cluster.gateway.webhooks.consumer import ACK, RELEASE, WAIT_S, Consumer, Outcome
+from pubsub_cluster.gateway.webhooks.retries import Breaker, retry_delay_s
+from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
+from pubsub_cluster.gateway.webhooks.target import Failure, Target
+from pubsub_cluster.language.errors import PubSubError, UnknownQueueError
+from pubsub_cluster.protocol.queues import RECEIVE_MAX, Webhook
+from pubsub_cluster.protocol.webhook_policy import AddressPolicy
+from pubsub_cluster.system.log_setup import event
+
+GONE = 410
+PREFETCH_S = 0.2  # a receive asks for about what the target has taken in this time
+TURN_S = 5.0  # after this long, an owner's remaining notifications go back behind those of others
+ERROR_PAUSE_S = 1.0
+IDLE_RECEIVES_PER_S = 100  # of all queues that only wait; with many, a retry or a digest comes later
+log = logging.getLogger("pubsub_cluster.webhooks")
+
+
+class WatchedQueue(msgspec.Struct, frozen=True):
+    """A queue as the ``watch`` request describes it."""
+
+    tenant: str
+    name: str
+    webhook: Webhook | None
+    token: str = ""
+    version: int = 0
+    secrets: tuple[str, ...] = ()
+    previous_until: float = 0.0
+    digest_s: float = 0.0
+    suspended: str | None = None
+
+    @property
+    def destination(self) -> tuple[str, Webhook | None, float]:
+        """What cannot change while a `Sender` runs."""
+        return self.token, self.webhook, self.digest_s
+
+
+class Sender:
+    """Serves one queue with one webhook, until it is empty or `stop` is called."""
+
+    def __init__(
+        self, session: Session, queue: WatchedQueue, policy: AddressPolicy, sender_count: Callable[[], int]
+    ) -> None:
+        assert queue.webhook is not None
+        self._queue, self._webhook = queue, queue.webhook
+        self._sender_count = sender_count
+        self._is_stopped = False
+        self._news = asyncio.Event()  # the cluster has reported the queue since the last receive began
+        self._consumer = Consumer(session, queue.tenant, queue.name)
+        self._target = Target(queue.webhook, policy)
+        self._signer = Signer(queue.secrets, queue.previous_until)
+        self._breaker = Breaker()
+        self._waiting: deque[Lane] = deque()
+        self._refill_at = 0  # the number of waiting lanes at which to receive more
+        self._poster_count = 0
+        self._room = asyncio.Event()
+        self._recent_count, self._counted_s = 0.0, time.monotonic()
+        self._is_failing = False
+
+    def update(self, queue: WatchedQueue) -> bool:
+        """Take a new report of the queue; return False if this sender cannot go on with it."""
+        known = self._queue
+        if self._is_stopped or queue.suspended or queue.destination != known.destination:
+            return False
+        if queue.version != known.version:  # resumed, put again, or with a new secret
+            self._signer, self._breaker = Signer(queue.secrets, queue.previous_until), Breaker()
+            self._room.set()
+        self._queue = queue
+        self._news.set()
+        return True
+
+    def stop(self) -> None:
+        """Finish the open requests and hand back the other notifications."""
+        self._is_stopped = True
+        self._news.set()
+        self._release_waiting()
+
+    async def run(self) -> None:
+        """Deliver until stopped."""
+        async with contextlib.aclosing(self._target), asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._consumer.run())
+            async with asyncio.TaskGroup() as posters:
+                while await self._wait_for_room():
+                    await self._receive()
+                    for _ in range(min(len(self._waiting), self._webhook.concurrency - self._poster_count)):
+                        self._poster_count += 1
+                        posters.create_task(self._post_lanes())
+            self._consumer.close()
+
+    async def _wait_for_room(self) -> bool:
+        """Wait until more notifications are needed; return False once stopped."""
+        while not self._is_stopped:
+            pause_s = self._breaker.paused_until_s - time.monotonic()
+            if pause_s <= 0 and len(self._waiting) <= self._refill_at:
+                return True
+            self._room.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s if pause_s > 0 else None):
+                    await self._room.wait()
+        return False
+
+    async def _receive(self) -> None:
+        was_idle = not self._poster_count
+        self._news.clear()
+        try:
+            items = await self._consumer.receive(self._prefetch_count(), self._queue.version)
+            if items is None:
+                await self._wait_for_news(ERROR_PAUSE_S)
+            elif items:
+                self._take(items)
+            elif was_idle:
+                await self._rest()
+        except UnknownQueueError:
+            self.stop()
+        except PubSubError as error:
+            log.warning("cannot receive from queue %r: %s", self._queue.name, error)
+            await self._wait_for_news(ERROR_PAUSE_S)
+
+    def _take(self, items: QueueItems) -> None:
+        lanes = lanes_of(items, self._webhook.batch_max, self._queue.digest_s > 0)
+        self._waiting += lanes
+        self._refill_at = len(lanes) // 2
+        if not self._may_post():
+            self._release_waiting()
+
+    async def _rest(self) -> None:
+        """Stop if the queue is empty. Otherwise all of it waits for a retry or a digest."""
+        self._breaker.reset()
+        if await self._consumer.has_backlog():
+            await self._wait_for_news(self._sender_count() / IDLE_RECEIVES_PER_S - WAIT_S)
+        elif not self._news.is_set():
+            self.stop()
+
+    async def _wait_for_news(self, wait_s: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                await self._news.wait()
+
+    def _prefetch_count(self) -> int:
+        now_s = time.monotonic()
+        self._recent_count *= math.exp((self._counted_s - now_s) / PREFETCH_S)
+        self._counted_s = now_s
+        one_round = self._webhook.concurrency * self._webhook.batch_max
+        return min(max(one_round, int(self._recent_count)), RECEIVE_MAX)
+
+    async def _post_lanes(self) -> None:
+        while self._waiting:
+            if not self._may_post():
+                self._release_waiting()
+                break
+            lane = self._waiting.popleft()
+            if len(self._waiting) <= self._refill_at:
+                self._room.set()
+            await self._post_lane(lane)
+        self._poster_count -= 1
+        self._consumer.flush()  # the queue may be holding more for these owners
+
+    async def _post_lane(self, lane: Lane) -> None:
+        end_s, tried = time.monotonic() + TURN_S, 0
+        for batch in lane:
+            tried += 1
+            body = self._body(batch)
+            identifier = message_id(self._queue.token, [item.sequence for item in batch])
+            failure = await self._target.post(body, self._signer.headers(identifier, int(time.time()), body))
+            if failure is not None:
+                await self._failed(batch, failure)
+                break
+            self._succeeded(batch)
+            if not self._may_post() or time.monotonic() > end_s:
+                break
+        if tried < len(lane):
+            self._consumer.settle(chain.from_iterable(lane[tried:]), RELEASE)
+
+    def _may_post(self) -> bool:
+        return not self._is_stopped and time.monotonic() >= self._breaker.paused_until_s
+
+    def _release_waiting(self) -> None:
+        while self._waiting:
+            self._consumer.settle(chain.from_iterable(self._waiting.popleft()), RELEASE)
+        self._room.set()
+
+    def _body(self, batch: Batch) -> bytes:
+        values = [item.event if self._webhook.body == "event" else _public(item) for item in batch]
+        is_array = self._webhook.batch_max > 1 or self._queue.digest_s > 0
+        return msgspec.json.encode(values if is_array else values[0])
+
+    def _succeeded(self, batch: Batch) -> None:
+        self._consumer.settle(batch, ACK)
+        self._recent_count += len(batch)
+        self._breaker.reset()
+
+    async def _failed(self, batch: Batch, failure: Failure) -> None:
+        if not self._is_failing:  # once per sender; the queue shows the latest error
+            self._is_failing = True
+            extra = event("webhook_failed", tenant=self._queue.tenant, queue=self._queue.name)
+            log.warning("the webhook of queue %r failed: %s", self._queue.name, failure.reason, extra=extra)
+        # Once stopped, the failure may be that of a URL that has been replaced.
+        if self._is_stopped or (failure.status == GONE and await self._suspend(failure.reason)):
+            self._consumer.settle(batch, RELEASE)
+            return
+        self._breaker.failed(time.monotonic(), failure.retry_after_s)
+        delay_s = max(retry_delay_s(batch[0].attempt), failure.retry_after_s)
+        self._consumer.settle(batch, Outcome("nack", delay_s, failure.reason))
+
+    async def _suspend(self, reason: str) -> bool:
+        """Return False if that failed, so that the response counts as an ordinary failure."""
+        version = self._queue.version
+        try:
+            await self._consumer.suspend(reason)
+        except PubSubError:
+            return False
+        if self._queue.version == version:  # otherwise it may already have been resumed
+            self.stop()
+        return True
+
+
+def _public(item: QueueItem) -> QueueItem:
+    return msgspec.structs.replace(item, receipt=None)

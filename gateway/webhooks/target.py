@@ -1,0 +1,114 @@
+"""Posts to one webhook's URL, within its limits and the address policy."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import time
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+import aiohttp
+from yarl import URL
+
+from pubsub_cluster.gateway.webhooks.retries import retry_after_s
+from pubsub_cluster.protocol.queues import Webhook
+from pubsub_cluster.protocol.webhook_policy import AddressPolicy
+
+RESPONSE_BYTES_MAX = 64 << 10
+KEEP_ALIVE_S = 4.0  # many servers close an idle connection after 5 s
+DEFAULT_HEADERS = {"content-type": "application/json", "user-agent": "pubsub-cluster"}
+NOT_ALLOWED = "the host's address is not public and not in `webhook_allow`"
+_REQUEST_ERRORS = (aiohttp.ClientError, OSError, ValueError)
+
+
+class Failure(NamedTuple):
+    """Why a request failed. The reason quotes nothing from the request or the response."""
+
+    reason: str
+    status: int | None = None
+    retry_after_s: float = 0.0
+
+
+class Target:
+    """A webhook's own connections and name lookups, so that it waits for no other."""
+
+    def __init__(self, webhook: Webhook, policy: AddressPolicy) -> None:
+        self._webhook, self._policy = webhook, policy
+        self._url: URL | None = None
+        connector = aiohttp.TCPConnector(
+            limit=webhook.concurrency,
+            keepalive_timeout=KEEP_ALIVE_S,
+            resolver=aiohttp.ThreadedResolver(),
+            socket_factory=self._open_socket,
+        )
+        self._session = aiohttp.ClientSession(
+            connector=connector,
+            headers=DEFAULT_HEADERS | {name.lower(): value for name, value in webhook.headers.items()},
+            timeout=aiohttp.ClientTimeout(total=webhook.timeout_s),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            auto_decompress=False,
+            trust_env=False,
+            read_bufsize=RESPONSE_BYTES_MAX,
+        )
+
+    async def post(self, body: bytes, headers: Mapping[str, str]) -> Failure | None:
+        """Send one request; return None if the status is 2xx."""
+        try:
+            self._url = self._url or URL(self._webhook.url)
+            response = await self._session.post(self._url, data=body, headers=headers, allow_redirects=False)
+        except _REQUEST_ERRORS as error:
+            return Failure(self._reason(error))
+        try:
+            if not response.content.is_eof():
+                await _skip_body(response)
+        finally:
+            response.release()  # closes the connection if the body has not ended
+        if 200 <= (status := response.status) < 300:
+            return None
+        reason = f"HTTP {status}: redirects are not followed" if 300 <= status < 400 else f"HTTP {status}"
+        return Failure(reason, status, retry_after_s(response.headers.get("Retry-After", ""), time.time()))
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._session.close()
+
+    def _open_socket(self, address_info: tuple[Any, ...]) -> socket.socket:
+        """Check the very address that is about to be connected to, so that no second lookup can differ."""
+        family, kind, protocol, _, address = address_info
+        assert self._url is not None
+        if not self._policy.allows(self._url.raw_host or "", address[0]):
+            raise PermissionError(errno.EACCES, NOT_ALLOWED)
+        return socket.socket(family, kind, protocol)
+
+    def _reason(self, error: Exception) -> str:
+        """Describe an error without its text, which may quote the URL or the response."""
+        match error:
+            case TimeoutError():
+                return f"no response within {self._webhook.timeout_s:g} s"
+            case aiohttp.ClientConnectorCertificateError():
+                detail = getattr(error.certificate_error, "verify_message", "invalid certificate")
+                return f"TLS verification failed: {detail}"
+            case aiohttp.ClientSSLError():
+                return "the TLS handshake failed"
+            case aiohttp.ClientConnectorDNSError():
+                return "the host name cannot be resolved"
+            case OSError() if error.strerror == NOT_ALLOWED:
+                return NOT_ALLOWED
+            case OSError():
+                return f"the connection failed: {os.strerror(error.errno or errno.EHOSTUNREACH)}"
+            case aiohttp.ClientConnectionError():
+                return "the connection was closed without a response"
+            case ValueError():
+                return "the URL is invalid"
+        return "the response is not valid HTTP"
+
+
+async def _skip_body(response: aiohttp.ClientResponse) -> None:
+    """Read a small body, so that the connection can be used again. Only the status counts."""
+    size_bytes = 0
+    with contextlib.suppress(Exception):
+        while size_bytes <= RESPONSE_BYTES_MAX and (chunk := await response.content.readany()):
+            size_bytes += len(chunk)

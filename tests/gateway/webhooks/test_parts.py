@@ -1,0 +1,94 @@
+"""Signatures, retry delays and batching."""
+
+from __future__ import annotations
+
+import base64
+import time
+
+import pytest
+from standardwebhooks import Webhook, WebhookVerificationError
+
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems
+from pubsub_cluster.gateway.webhooks import retries
+from pubsub_cluster.gateway.webhooks.batching import lanes_of
+from pubsub_cluster.gateway.webhooks.retries import Breaker, retry_after_s, retry_delay_s
+from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
+from pubsub_cluster.protocol.queues import WEBHOOK_ATTEMPTS_DEFAULT
+
+
+def test_the_reference_library_accepts_either_secret_and_no_other():
+    new, old, other = ("whsec_" + base64.b64encode(bytes([byte]) * 32).decode() for byte in range(3))
+    body = '{"city":"Zürich"}'.encode()
+    now_s = int(time.time())
+    signer = Signer([new, old], previous_until=now_s + 1)
+    headers, later = (signer.headers("msg_1", at_s, body) for at_s in (now_s, now_s + 1))
+    assert Webhook(new).verify(body, headers) == Webhook(old).verify(body, headers) == {"city": "Zürich"}
+    assert Webhook(new).verify(body, later)
+    for secret, *request in ((other, body, headers), (new, body + b" ", headers), (old, body, later)):
+        with pytest.raises(WebhookVerificationError):
+            Webhook(secret).verify(*request)
+
+
+def test_ids_differ_by_queue_and_content():
+    cases = [("a", [1]), ("b", [1]), ("a", [12]), ("a", [1, 2]), ("a", [1, 2, 4]), ("a", [1, 3, 4])]
+    assert len({message_id(*case) for case in cases}) == len(cases)
+    assert message_id("a", [2, 1]) == message_id("a", [1, 2])
+
+
+def test_the_default_attempts_take_at_most_a_day():
+    first = {retry_delay_s(1) for _ in range(50)}
+    assert len(first) > 1 and min(first) >= 4 and max(first) <= 5
+    assert len(retries.DELAYS_S) == WEBHOOK_ATTEMPTS_DEFAULT - 1
+    assert 23 * 3_600 < sum(retries.DELAYS_S) <= 24 * 3_600
+    assert 0.8 * retries.DELAYS_S[-1] <= retry_delay_s(10_000) <= retries.DELAYS_S[-1]
+
+
+@pytest.mark.parametrize(
+    ("header", "wait_s"),
+    [
+        (" 120", 120),
+        ("9" * 5_000, 3_600),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 20),
+        ("Thu Jan  1 00:02:00 1970", 20),
+        ("Thu, 01 Jan 1970 00:00:00 GMT", 0),
+        ("Thu, 01 Jan 99999999999999999999 00:00:00 GMT", 0),
+        *((invalid, 0) for invalid in ("", "-5", "nan", "²", "soon")),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+def test_retry_after(header, wait_s):
+    assert retry_after_s(header, 100.0) == wait_s
+
+
+def test_pauses_grow_until_a_request_succeeds():
+    breaker, now_s = Breaker(), 0.0
+    for _ in range(retries.FAILURES_BEFORE_PAUSE - 1):
+        breaker.failed(now_s)
+    assert breaker.paused_until_s == 0
+    for pause_s in (1, 2, 4, 8, 16, 30, 30):
+        for _ in range(8):  # concurrent requests fail together
+            breaker.failed(now_s)
+        assert 0.8 * pause_s <= breaker.paused_until_s - now_s <= pause_s
+        now_s = breaker.paused_until_s
+    breaker.reset()
+    breaker.failed(now_s)
+    assert breaker.paused_until_s == now_s
+    breaker.failed(now_s, 600)
+    assert breaker.paused_until_s == now_s + 600
+
+
+@pytest.mark.parametrize(
+    ("batch_max", "is_digest", "expected"),
+    [
+        (1, False, [[[0], [2], [4]], [[1]], [[3]], [[5], [6]], [[7]], [[8]]]),
+        (2, False, [[[0, 2], [4]], [[1, 3]], [[5], [6]], [[7]], [[8]]]),
+        (2, True, [[[0, 2, 4]], [[1]], [[3]], [[5, 6]], [[7]], [[8]]]),
+    ],
+)
+def test_each_owner_stays_in_one_lane(batch_max, is_digest, expected):
+    items = QueueItems(
+        QueueItem(owner.lower(), (), (), None, 0, 2 if owner.isupper() else 1, sequence, "", "", 0)
+        for sequence, owner in enumerate("abacaDdEf")  # capitals are retries
+    )
+    lanes = lanes_of(items, batch_max, is_digest)
+    assert [[[item.sequence for item in batch] for batch in lane] for lane in lanes] == expected

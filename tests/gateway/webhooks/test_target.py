@@ -1,0 +1,99 @@
+"""Requests to loopback servers. Names are resolved by a table, never by the system."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import socket
+import ssl
+import subprocess
+
+import pytest
+
+from pubsub_cluster.gateway.webhooks.target import NOT_ALLOWED, Failure, Target
+from pubsub_cluster.protocol.queues import Webhook
+from pubsub_cluster.protocol.webhook_policy import AddressPolicy
+from tests.support.webhook_server import WebhookServer
+
+
+@pytest.fixture
+def server():
+    with WebhookServer() as found:
+        yield found
+
+
+@pytest.fixture(autouse=True)
+def names(monkeypatch):
+    def lookup(host, port, *arguments):
+        if host != "hooks.test":
+            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", ("127.0.0.1", port))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", lookup)
+
+
+def post(url, allow=("127.0.0.1",), count=1, **settings):
+    async def run():
+        async with contextlib.aclosing(Target(Webhook(url, **settings), AddressPolicy(allow))) as target:
+            return [await target.post(b"{}", {}) for _ in range(count)][-1]
+
+    return asyncio.run(run())
+
+
+def test_the_address_connected_to_is_checked(server):
+    named = server.url.replace("127.0.0.1", "hooks.test")
+    for url in (server.url, named):
+        assert post(url, allow=["127.0.0.2", "other.test"]) == Failure(NOT_ALLOWED)
+    assert server.requests.empty()
+    assert post(named, allow=["hooks.test"]) is None
+    assert post(named, allow=["127.0.0.0/8"]) is None
+
+
+def test_redirects_proxies_and_cookies_are_ignored(server, monkeypatch):
+    with WebhookServer() as other:
+        monkeypatch.setenv("http_proxy", other.url)
+        monkeypatch.setenv("no_proxy", "")
+        head = f"HTTP/1.1 307 Moved\r\nLocation: {other.url}\r\nSet-Cookie: a=b\r\n\r\n"
+        server.respond = lambda request: [head.encode()]
+        failure = post(server.url.replace("127.0.0.1", "hooks.test"), count=2)
+        assert failure == Failure("HTTP 307: redirects are not followed", 307)
+        assert other.requests.empty()
+    assert "cookie" not in server.take(2)[1].headers
+
+
+def test_an_endless_response_is_cut_off(server):
+    parts = itertools.repeat(b"x" * 65_536, 100_000)
+    server.respond = lambda request: itertools.chain([b"HTTP/1.1 200 OK\r\n\r\n"], parts)
+    assert post(server.url) is None
+    assert parts.__length_hint__() > 99_000
+
+
+def test_failures_are_described_without_the_url_or_the_response(server):
+    for answer, failure in (
+        ([b"HTTP/1.1 429 SECRET\r\nRetry-After: 70\r\n\r\nSECRET"], Failure("HTTP 429", 429, 70)),
+        ([b"SECRET\r\n\r\n"], Failure("the response is not valid HTTP")),
+        ([], Failure("the connection was closed without a response")),
+    ):
+        server.respond = lambda request, answer=answer: answer
+        assert post(server.url) == failure
+    server.respond = server.hang
+    assert post(server.url, timeout_s=0.05) == Failure("no response within 0.05 s")
+    assert post("http://unknown.test/?SECRET") == Failure("the host name cannot be resolved")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        failure = post(f"http://127.0.0.1:{closed.getsockname()[1]}/?SECRET")
+    assert failure == Failure("the connection failed: Connection refused")
+
+
+def test_an_untrusted_certificate_is_refused(tmp_path):
+    make_certificate = (
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert "
+        "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(make_certificate.split(), cwd=tmp_path, check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "cert", tmp_path / "key")
+    with WebhookServer(tls) as server:
+        assert post(server.url).reason.startswith("TLS verification failed: self")
+        assert server.requests.empty()
