@@ -56,3 +56,20 @@ def test_a_client_in_another_language() -> None:
         assert second.startswith('nora hears of {"name":"ACME","price":85.5} [')
         with cluster.client() as client:
             assert [one.expression for one in client.subscriptions()] == ["name = 'ACME' AND price < 90"]
+
+
+def test_an_event_router() -> None:
+    lines = output_of(sys.executable, str(EXAMPLES / "event_router.py")).splitlines()
+    assert sorted(lines[:-3]) == [
+        "billing answers order-2 with 204",
+        "billing answers order-2 with 503",
+        "pager answers check-2 with 503",
+        "pager answers check-2 with 503",
+        "warehouse answers order-1 with 204",
+        "warehouse answers order-2 with 204",
+    ]
+    assert lines[-3:] == [
+        "dead letter: check-2 after 2 attempts, HTTP 503",
+        "replaying the dead letters",
+        "pager answers check-2 with 204",
+    ]
