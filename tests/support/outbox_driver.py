@@ -11,9 +11,11 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.client.queue_items import QueueItems, items_of
 from pubsub_cluster.coordinator.delivery.durable.intake import Routed
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
@@ -21,6 +23,8 @@ from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.messages import Message, parse_message
+from pubsub_cluster.protocol.queues import QueueSettings, Receive, Settle
 
 WAIT_S_MAX = 60.0
 TICK_S = 0.2  # of the service's clock, so that all its periodic work is due in each turn
@@ -51,13 +55,13 @@ def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("a
         )
         for index, event in enumerate(events)
     ]
+    places = {}
+    for place, owner in enumerate(owners * len(events)):
+        for queue in service.outbox.queues.taking(owner):
+            places.setdefault(queue, array("I")).append(place)
     size_bytes = sum(len(event) + 32 for event in events)
     shares = [
-        StoredShare(queue.number, len(events), size_bytes, places.tobytes())
-        for at, owner in enumerate(owners)
-        for places in [array("I", range(at, len(owners) * len(events), len(owners)))]
-        for queue in service.outbox.queues.taking(owner)
-        if queue.is_open
+        StoredShare(q.number, len(own), size_bytes, own.tobytes()) for q, own in places.items() if q.is_open
     ]
     return service.store_routed("p", batch_id, fingerprint, Routed(blocks, shares))
 
@@ -69,6 +73,7 @@ class OutboxDriver:
         self.store = OutboxStore(data_dir, "full")
         self._pushes: list[dict[str, Any]] = []
         self._replies: list[dict[str, Any]] = []
+        self._leases: list[Message] = []
         self._kept: dict[int, StoreError | None] = {}
         self._now_s = time.monotonic()
         try:
@@ -96,7 +101,10 @@ class OutboxDriver:
         self.service.close()
 
     def _send(self, _: bytes, frames: list[Any]) -> bool:
-        self._pushes.append(orjson.loads(frames[1]))
+        if (message := parse_message(frames)).op == "reply":
+            self._leases.append(message)
+        else:
+            self._pushes.append(message.header)
         return True
 
     def until(self, condition: Callable[[], object]) -> None:
@@ -123,6 +131,27 @@ class OutboxDriver:
         """Create an owner's receiver and leave it disconnected."""
         assert "error" not in self._reply(self.receivers.listen(b"c", "r", owner, "mailer", None))
         self.receivers.unlisten(b"c", owner, "mailer")
+
+    def create_queue(self, name: str, **settings: Any) -> None:
+        """Create a named queue."""
+        queue = self.service.create(
+            "", name, lambda number: Definition(number, "default", "t", QueueSettings(**settings)), bool
+        )
+        self.until(lambda: queue.is_open)
+
+    def lease(self, name: str, **options: Any) -> QueueItems:
+        """Return what a named queue has ready, as `Client.queue_receive` does."""
+        queue = self.service.outbox.queues.named("default", name)
+        while True:
+            self.service.consumers.receive(queue, b"c", "r", Receive(lease_s=1e6, **options), self._now_s)
+            self.until(lambda: self._leases)
+            if (items := items_of(reply := self._leases.pop())) or not reply.header["more"]:
+                return items
+
+    def settle(self, name: str, action: str, items: Any) -> None:
+        """Settle leased items."""
+        queue = self.service.outbox.queues.named("default", name)
+        self.service.consumers.settle(queue, Settle(action, [item.receipt for item in items]), self._now_s)
 
     def forget(self, owner: str) -> None:
         """Remove an owner's receiver."""

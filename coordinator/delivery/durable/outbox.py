@@ -68,6 +68,7 @@ class Outbox:
         self._changed: dict[Share, Queue] = {}
         self._thinned: set[Record] = set()
         self._finished: list[int] = []
+        self._has_loss = False
         self._failed: Settled | None = None
 
     # ---- the start -----------------------------------------------------------------------------
@@ -312,7 +313,7 @@ class Outbox:
         record = self._records.get(number)
         if record is None or not (record.is_committed and record.chunk_sizes[chunk]):
             return 0
-        shares = list(record.shares.items())
+        shares, self._has_loss = list(record.shares.items()), True
         for queue_number, share in shares:
             queue = self.queues[queue_number]
             self._count_dropped(queue, share.open_count)
@@ -423,8 +424,10 @@ class Outbox:
             before.finished + self._finished,
             [one for one in progress.values() if one.record in self._records],
             before.chunks + [chunk for record in self._thinned for chunk in self._trim(record)],
+            before.has_loss or self._has_loss,
         )
         self._moved, self._changed, self._thinned, self._finished = set(), {}, set(), []
+        self._has_loss = False
         return settled if any(settled) else None
 
     def settle_again(self, settled: Settled) -> None:

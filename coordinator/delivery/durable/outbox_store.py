@@ -408,12 +408,14 @@ def _write(
                         if dropped:
                             total = state.forgotten_dropped.get(tenant, 0) + dropped
                             state.forgotten_dropped = {**state.forgotten_dropped, tenant: total}
-                case Settled(queues, finished, progress, chunks):
+                case Settled(queues, finished, progress, chunks, has_loss):
                     outbox_format.update_queues(connection, queues)
                     outbox_format.put_progress(connection, progress)
                     numbers = [(record << CHUNK_BITS) + chunk for record, chunk in chunks]
                     state.chunk_count -= outbox_format.delete_rows(connection, "chunks", numbers)
                     outbox_format.delete_records(connection, finished, state)
+                    if has_loss:
+                        outbox_format.delete_orphans(connection, state)
         write_state(connection, state)
     return state
 

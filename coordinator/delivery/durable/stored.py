@@ -90,9 +90,20 @@ class Progress(NamedTuple):
 
 
 class Settled(NamedTuple):
-    """A checkpoint: progress, and what can be deleted. A chunk is given by its record and its index."""
+    """A checkpoint: progress, and what can be deleted.
+
+    Attributes
+    ----------
+    finished : list of int
+        Records.
+    chunks : list of (int, int)
+        Each by its record and its index.
+    has_loss : bool
+        A record was lost, so the stored count of chunks may be wrong.
+    """
 
     queues: list[StoredQueue]
     finished: list[int]
     progress: list[Progress]
     chunks: list[tuple[int, int]]
+    has_loss: bool = False

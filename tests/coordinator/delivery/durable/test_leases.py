@@ -1,0 +1,218 @@
+"""Leases of a named queue against a plain model, through restarts."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+import pytest
+
+from pubsub_cluster.coordinator.delivery.durable.leases import Leases
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue, StoredShare
+from pubsub_cluster.protocol.queues import QueueSettings
+from tests.coordinator.delivery.durable.test_outbox import Disk
+
+
+class Driver:
+    """One queue, whose notifications each have a chunk of their own."""
+
+    def __init__(self, **settings):
+        self.disk, self.now_s, self.owners, self.deleted = Disk(), 0.0, {}, set()
+        self.disk.receivers[1] = StoredQueue(1, "", "q", 0, 1, 0)
+        self.disk.definitions[1] = Definition(1, "default", "token", QueueSettings(**settings))
+        self.restart()
+
+    def restart(self):
+        self.outbox = self.disk.restored(OutboxQuotas())
+        self.queue = self.outbox.queues[1]
+        self.leases = Leases(self.outbox, self.queue)
+
+    def checkpoint(self):
+        if (settled := self.outbox.settled()) is not None:
+            self.disk.settle(settled)
+            self.deleted.update(settled.chunks)
+            self.deleted -= {one for one in self.deleted if one[0] in settled.finished}
+
+    def publish(self, owners):
+        count = len(owners)
+        shares, ends = [StoredShare(1, count, count, None)], list(range(1, count + 1))
+        header = self.outbox.stage(
+            RecordHeader(0, "p", "b", 0, shares, ends, [1] * count, self.now_s), self.now_s
+        )
+        self.disk.keep(header)
+        self.outbox.committed(header.number)
+        new = dict(enumerate(owners, shares[0].first))
+        self.owners |= new
+        return new
+
+    def receive(self, count=100, lease_s=10.0):
+        leases = self.leases
+        leases.expire(self.now_s)
+        while True:
+            leases.wake(count, self.now_s)
+            is_digest = self.queue.defined.settings.digest_s > 0
+            while (is_digest or leases.ready_count < count) and (found := leases.unindexed()):
+                share, sequence, _ = found
+                assert (share.record.number, share.locate(sequence)[0]) not in self.deleted
+                leases.index(share, sequence, [self.owners[sequence]], self.now_s)
+            if not leases.ready_count:
+                return 0, []
+            number, items = leases.lease(count, self.now_s, lease_s)
+            assert not self.deleted & {(item.share.record.number, item.chunk) for item in items}
+            if items:
+                return number, items
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_random_operations_keep_order_and_lose_nothing(seed):
+    draw = random.Random(seed)
+    digest_s, most = draw.choice([0, 0, 5]), draw.choice([12, 10_000])
+    driver = Driver(attempts_max=3, digest_s=digest_s, backlog_max=most, on_full="drop_oldest")
+    waiting, dead, attempts, queued_s = {}, set(), Counter(), {}
+    leased, stale, delayed, replayed, dropped = {}, [], {}, set(), 0
+
+    def fail(sequence, delay_s):
+        del leased[sequence]
+        if sequence in waiting and attempts[sequence] >= 3:
+            dead.add(sequence)
+        elif sequence in waiting:
+            delayed[sequence] = driver.now_s + delay_s
+
+    def remove(sequence):
+        waiting.pop(sequence, None)
+        dead.discard(sequence)
+
+    def receive(count):
+        number, items = driver.receive(count)
+        locked = {driver.owners[sequence] for sequence in leased}
+        locked |= {waiting[s] for s, due_s in delayed.items() if s in waiting and due_s > driver.now_s}
+        free = [s for s in waiting if s not in dead and waiting[s] not in locked]
+        if not (digest_s or delayed):
+            assert bool(items) == bool(free), "an owner that is not leased is served"
+        assert digest_s or len(items) <= count
+        for owner in {driver.owners[item.sequence] for item in items}:
+            got = [item.sequence for item in items if driver.owners[item.sequence] == owner]
+            own = [s for s in free if waiting[s] == owner]
+            assert set(got) <= set(own) and len(set(got)) == len(got)
+            assert not digest_s or sorted(got) == own, "a digest is whole"
+            assert most == 12 or min(queued_s[s] for s in got) + digest_s <= driver.now_s
+            in_order = [s for s in got if s not in replayed]
+            assert in_order == [s for s in own if s not in replayed][: len(in_order)]
+        for item in items:
+            attempts[item.sequence] += 1
+            assert item.attempt == attempts[item.sequence]
+            leased[item.sequence] = number, driver.now_s + 10
+            stale.append((number, item.sequence))
+        return items
+
+    for _ in range(300):
+        step, leases = draw.randrange(20), driver.leases
+        sequence = draw.choice(list(leased)) if leased else None
+        if step < 3:
+            new = driver.publish(draw.choices("abcde", k=draw.choice([1, 3, 9])))
+            waiting |= new
+            queued_s |= dict.fromkeys(new, driver.now_s)
+            for oldest in sorted(waiting)[:-most]:
+                remove(oldest)
+                dropped += 1
+        elif step < 7:
+            receive(draw.choice([1, 2, 10]))
+        elif step < 11 and sequence:
+            assert leases.ack(leased.pop(sequence)[0], sequence, driver.now_s) == (True, sequence in waiting)
+            remove(sequence)
+        elif step < 13 and sequence:
+            delay_s = draw.choice([0, 0, 0, 7]) if seed % 2 else 0
+            assert leases.nack(leased[sequence][0], sequence, delay_s, "no", driver.now_s)
+            fail(sequence, delay_s)
+            delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
+        elif step == 13 and sequence:
+            assert leases.nack(leased.pop(sequence)[0], sequence, 0, None, driver.now_s)
+            attempts[sequence] -= 1
+        elif step == 14 and stale:
+            number, old = draw.choice(stale)
+            if leased.get(old, (None,))[0] != number:
+                assert not leases.nack(number, old, 0, "late", driver.now_s)
+                assert leases.ack(number, old, driver.now_s) == (False, old in waiting)
+                remove(old)
+        elif step == 15:
+            driver.now_s += draw.choice([1, 6])
+            leases.expire(driver.now_s)
+            for overdue in [s for s, (_, deadline_s) in leased.items() if deadline_s <= driver.now_s]:
+                fail(overdue, 0)
+            delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
+        elif step == 16:
+            assert [item.sequence for item in leases.dead_letters(0, 1_000)] == sorted(dead)
+            chosen = set(draw.sample(sorted(dead), len(dead) // 2 + len(dead) % 2))
+            if draw.random() < 0.5:
+                assert leases.purge(chosen) == len(chosen)
+                for one in chosen:
+                    remove(one)
+            else:
+                assert leases.replay(None if chosen == dead else chosen) == len(chosen)
+                dead -= chosen
+                replayed |= chosen
+                for one in chosen:
+                    attempts[one] = 0
+        elif step == 17:
+            driver.checkpoint()
+        elif step == 18 and draw.random() < 0.3:
+            driver.checkpoint()
+            driver.restart()
+            leased.clear()
+            delayed.clear()
+        queue, alive = driver.queue, [s for s in waiting if s not in dead]
+        assert (queue.waiting_count, queue.dead_count, queue.dropped) == (len(waiting), len(dead), dropped)
+        assert driver.leases.leased_count == len(leased)
+        assert (
+            driver.leases.oldest_s() is None
+            if not alive
+            else driver.leases.oldest_s() <= queued_s[min(alive)]
+        )
+
+    for sequence in list(leased):
+        driver.leases.ack(leased.pop(sequence)[0], sequence, driver.now_s)
+        remove(sequence)
+    driver.now_s += 100
+    while items := receive(5):
+        for item in items:
+            driver.leases.ack(leased.pop(item.sequence)[0], item.sequence, driver.now_s)
+            remove(item.sequence)
+    assert waiting.keys() == dead and driver.leases.purge(None) == len(dead)
+    driver.checkpoint()
+    assert not driver.disk.records and driver.outbox.usage == type(driver.outbox.usage)()
+
+
+def test_a_last_attempt_is_made_alone():
+    driver = Driver(attempts_max=2)
+    driver.publish("aaa")
+    assert len(driver.receive()[1]) == 3
+    for sequence in (1, 2):
+        driver.now_s += 11
+        assert [(item.sequence, item.attempt) for item in driver.receive()[1]] == [(sequence, 2)]
+    assert driver.queue.dead_count == 1
+
+
+def test_an_extended_lease_ends_later():
+    driver = Driver()
+    driver.publish("ab")
+    number, _ = driver.receive()
+    assert driver.leases.extend([(number, 1), (number + 1, 2)], 50.0) == 1
+    driver.now_s = 11.0
+    assert [item.sequence for item in driver.receive(lease_s=100)[1]] == [2]
+    driver.now_s = 50.0
+    assert [item.sequence for item in driver.receive()[1]] == [1]
+
+
+def test_a_dead_letter_keeps_only_its_own_chunk_and_the_first():
+    driver = Driver(attempts_max=1)
+    driver.publish([str(number) for number in range(40)])
+    number, items = driver.receive()
+    driver.leases.nack(number, 30, 0, "no", 0)
+    for item in items:
+        if item.sequence != 30:
+            driver.leases.ack(number, item.sequence, 0)
+    driver.checkpoint()
+    assert {chunk for _, chunk in driver.deleted} == set(range(40)) - {0, 29}
+    assert driver.outbox.usage.size_bytes == 2
