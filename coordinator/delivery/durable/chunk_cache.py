@@ -1,21 +1,45 @@
-"""Keeps recently used chunks decoded, and reads others from the outbox."""
+"""Keeps recently used chunks in memory, and reads others from the outbox.
+
+A chunk is decoded only when much of it is needed. Digests and small queues take single rows from many chunks,
+for which the encoded form is several times smaller and quicker.
+"""
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeAlias
+
+import msgspec
 
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import ReadChunks
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, Record
-from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.protocol.blocks import Block, Row
 
 CACHE_SIZE_BYTES_MAX = 64 << 20
 ROW_SIZE_BYTES = 300  # of a decoded row
+SPARSE_SHARE = 0.125
 READ_CHUNKS_MAX = 256
 READ_SIZE_BYTES_MAX = 2 << 20
 Key: TypeAlias = tuple[int, int]  # a record's number, and a chunk's index in it
+
+
+class _Undecoded(msgspec.Struct, array_like=True, gc=False):
+    """A `Block` whose rows and texts are still encoded."""
+
+    publisher: str
+    batch_id: str
+    matched_at: int
+    events: dict[int, bytes]
+    rows: list[msgspec.Raw]
+    metadata: msgspec.Raw
+    expr: msgspec.Raw
+
+
+_decode_block, _decode_row = msgspec.msgpack.Decoder(Block).decode, msgspec.msgpack.Decoder(Row).decode
+_split_block = msgspec.msgpack.Decoder(_Undecoded).decode
+_decode_texts = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 
 
 class ChunkCache:
@@ -23,7 +47,7 @@ class ChunkCache:
 
     def __init__(self, read: Callable[[ReadChunks], None]) -> None:
         self._read = read
-        self._blocks: OrderedDict[Key, tuple[Block, int]] = OrderedDict()
+        self._blocks: OrderedDict[Key, tuple[Block | bytes, int]] = OrderedDict()
         self._size_bytes = 0
         self._reading: set[Key] = set()
 
@@ -33,13 +57,32 @@ class ChunkCache:
         found = self._blocks.get(key)
         if found is None:
             return None
+        if isinstance(block := found[0], bytes):
+            self.put(key, block := _decode_block(block), found[1])
         self._blocks.move_to_end(key)
-        return found[0]
+        return block
 
-    def put(self, key: Key, block: Block, encoded_bytes: int) -> None:
-        """Add a chunk."""
+    def select(
+        self, record: Record, chunk: int, rows: Sequence[int], include: Sequence[str] = ()
+    ) -> Block | None:
+        """Return some rows of a chunk as `Block.with_rows` does, if it is in memory."""
+        key, ends = (record.number, chunk), record.chunk_ends
+        found = self._blocks.get(key)
+        row_count = ends[chunk] - ends[chunk - 1] if chunk else ends[0]
+        if found is None or not isinstance(found[0], bytes) or len(rows) > SPARSE_SHARE * row_count:
+            whole = self.get(record, chunk)
+            return None if whole is None else whole.with_rows([whole.rows[row] for row in rows], include)
+        self._blocks.move_to_end(key)
+        split = _split_block(found[0])
+        block = Block(split.publisher, split.batch_id, split.matched_at, split.events, [])
+        for name in include:
+            setattr(block, name, _decode_texts(getattr(split, name)))
+        return block.with_rows([_decode_row(split.rows[row]) for row in rows], include)
+
+    def put(self, key: Key, block: Block | bytes, encoded_bytes: int) -> None:
+        """Add a chunk, decoded or not."""
         self._evict(key)
-        size_bytes = encoded_bytes + ROW_SIZE_BYTES * len(block.rows)
+        size_bytes = encoded_bytes + (0 if isinstance(block, bytes) else ROW_SIZE_BYTES * len(block.rows))
         self._blocks[key] = block, size_bytes
         self._size_bytes += size_bytes
         while self._size_bytes > CACHE_SIZE_BYTES_MAX and len(self._blocks) > 1:

@@ -213,7 +213,7 @@ class Consumers:
             if not (consumed.waiters or consumed.leases.leased_count):
                 del self._active[consumed]
 
-    def on_read(self, found: dict[Key, Block | None], error: StoreError | None, now_s: float) -> None:
+    def on_read(self, found: dict[Key, bytes | None], error: StoreError | None, now_s: float) -> None:
         """Continue what was waiting for the disk."""
         gatherings, self._gatherings = self._gatherings, []
         for gathering in gatherings:
@@ -265,12 +265,12 @@ class Consumers:
                 return False
             share, sequence, count_max = found
             chunk, rows = share.run(sequence, min(count_max, left))
-            block = self._cache.get(share.record, chunk)
+            block = self._cache.select(share.record, chunk, rows)
             if block is None:
                 self._cache.request(chunks_since(leases.queue, sequence))
                 self._reading[consumed] = None
                 return False
-            leases.index(share, sequence, [block.rows[row].owner for row in rows], now_s)
+            leases.index(share, sequence, [row.owner for row in block.rows], now_s)
             left -= len(rows)
         return True
 
@@ -282,12 +282,16 @@ class Consumers:
         missing = deque((record, chunk, list(run)) for (record, chunk), run in runs)
         self._continue(_Gathering(consumed, identity, request, lease, missing), {})
 
-    def _continue(self, gathering: _Gathering, found: dict[Key, Block | None]) -> None:
-        missing, leases = gathering.missing, gathering.consumed.leases
+    def _continue(self, gathering: _Gathering, found: dict[Key, bytes | None]) -> None:
+        missing, include = gathering.missing, gathering.consumed.leases.queue.defined.settings.include
         while missing:
             record, chunk, items = missing[0]
-            block = self._cache.get(record, chunk) or found.get((record.number, chunk))
-            if block is None and (record.number, chunk) not in found:
+            key, rows = (record.number, chunk), [item.row for item in items]
+            block = self._cache.select(record, chunk, rows, include)
+            if block is None and (encoded := found.get(key)) is not None:  # evicted already
+                self._cache.put(key, encoded, len(encoded))
+                continue
+            if block is None and key not in found:
                 try:
                     self._cache.request((record, chunk) for record, chunk, _ in missing)
                     self._gatherings.append(gathering)
@@ -298,8 +302,7 @@ class Consumers:
             if block is None:  # settled meanwhile, or damaged and dropped
                 self._release(gathering, items)
                 continue
-            rows = [block.rows[item.row] for item in items]
-            gathering.blocks.append(block.with_rows(rows, leases.queue.defined.settings.include))
+            gathering.blocks.append(block)
             gathering.items += items
         if self._answer(gathering, more=not gathering.items):
             gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0

@@ -20,7 +20,7 @@ from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RECORD_SIZE_BYTES_MAX = 64 << 20
-CHUNK_SIZE_BYTES = 16 << 10  # what reading one notification costs, and what a dead letter keeps on the disk
+CHUNK_SIZE_BYTES = 8 << 10  # what reading one notification costs, and what a dead letter keeps on the disk
 MATCH_SIZE_BYTES = 32
 _UNKNOWN, _NO_QUEUE = -1, 0
 _MIX = np.uint64(0x9E3779B97F4A7C15)

@@ -93,7 +93,7 @@ class Outbox:
             Converts `RecordHeader.stored_at` to the monotonic clock.
         """
         for row, definition in queues:
-            queue = Queue(row.number, row.owner, row.name, definition, row.acked, row.head, is_open=True)
+            queue = Queue(*row[:3], definition, acked=row.acked, head=row.head, is_open=True)
             self.queues.enter(queue)
             self._count_dropped(queue, row.dropped)
         self._moved.clear()

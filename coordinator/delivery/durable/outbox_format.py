@@ -17,7 +17,6 @@ import msgspec
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, StoredQueue
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
-from pubsub_cluster.protocol.blocks import Block
 
 OUTBOX_FORMAT = "3"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
@@ -34,7 +33,6 @@ TABLES = {
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged value reach the checksum
 encode = msgspec.msgpack.Encoder().encode
-decode_chunk = msgspec.msgpack.Decoder(Block).decode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
 _DEFINITIONS, _PROGRESS = msgspec.msgpack.Decoder(Definition), msgspec.msgpack.Decoder(Progress)
 Value = TypeVar("Value", StoredQueue, Definition, RecordHeader)

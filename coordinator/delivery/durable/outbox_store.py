@@ -39,7 +39,6 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile
 from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.system.fault_points import fault_point
 
 OUTBOX_FILE = "outbox.sqlite"
@@ -91,12 +90,12 @@ class JobResult(NamedTuple):
     Attributes
     ----------
     found : dict or None
-        Chunks that were read, each with its stored size; None for one that is damaged or missing.
+        Chunks that were read; None for one that is damaged or missing.
     """
 
     job: Job
     error: StoreError | None
-    found: dict[tuple[int, int], tuple[Block, int] | None] | None = None
+    found: dict[tuple[int, int], bytes | None] | None = None
 
 
 def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
@@ -363,12 +362,9 @@ class OutboxStore:
         return found
 
     def _read(self, job: ReadChunks) -> JobResult:
-        found: dict[tuple[int, int], tuple[Block, int] | None] = {}
         try:
             with self._file.explained("read"):
-                for key in job.keys:
-                    chunk = outbox_format.read_chunk(self._own_connection(), *key)
-                    found[key] = None if chunk is None else (outbox_format.decode_chunk(chunk), len(chunk))
+                found = {key: outbox_format.read_chunk(self._own_connection(), *key) for key in job.keys}
         except StoreError as error:
             return JobResult(job, error)
         return JobResult(job, None, found)

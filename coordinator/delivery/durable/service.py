@@ -289,12 +289,11 @@ class DurableService:
         found = done.found or {}
         for key, chunk in reversed(found.items()):  # so that the one that is needed first stays longest
             if chunk is not None:
-                self._cache.put(key, *chunk)
+                self._cache.put(key, chunk, len(chunk))
             elif self.outbox.lost(*key):
                 self._store.health.damaged_records += 1
         self.sender.on_read(done.error is not None)
-        blocks = {key: None if chunk is None else chunk[0] for key, chunk in found.items()}
-        self.consumers.on_read(blocks, done.error, time.monotonic())
+        self.consumers.on_read(found, done.error, time.monotonic())
 
     # ---- what time makes due, and the end -----------------------------------------------------
 
