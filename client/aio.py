@@ -27,13 +27,22 @@ from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import NOTHING, Instructions, Request
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Credentials, Login, login_for
 from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT, Buffer, Op
+from pubsub_cluster.protocol.messages import (
+    ACKNOWLEDGED_MAX,
+    ALL_OWNERS,
+    UNMATCHED,
+    WINDOW_DEFAULT,
+    Buffer,
+    Op,
+)
 from pubsub_cluster.protocol.multipart import (
     REQUESTS,
     REQUESTS_MAX,
     REQUESTS_SIZE_BYTES_MAX,
     multipart_frames,
 )
+
+FEW_WAITERS = 16
 
 
 class AsyncSession(Session):
@@ -74,6 +83,14 @@ class AsyncSession(Session):
             self._unsent, self._unsent_bytes = [], 0
             self._transport.send(unsent[0] if len(unsent) == 1 else multipart_frames(REQUESTS, unsent))
 
+    def acknowledge(self, number: int, sequence: int) -> None:
+        """Send an acknowledgement, together with the others of this event loop iteration."""
+        if not self._acks and not self.closed:
+            self._attached().call_soon(self._send_acks)
+        self._acks[number] = sequence
+        if len(self._acks) >= ACKNOWLEDGED_MAX:
+            self._send_acks()
+
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""
         await asyncio.sleep(pause_s)
@@ -87,7 +104,10 @@ class AsyncSession(Session):
         self._waiters[waiter] = done
         timer = None
         try:
-            self._take_turn()
+            if len(self._waiters) <= FEW_WAITERS:
+                self._take_turn()
+            else:  # a turn checks every waiter, so many share one
+                self._turn_soon()
             if not waiter.done() and deadline_s < math.inf:
                 timer = loop.call_later(max(deadline_s - time.monotonic(), 0.0), _set, waiter)
             await waiter

@@ -8,10 +8,10 @@ republished events by (publisher, batch id, event index) and content.
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -21,6 +21,28 @@ from pubsub_cluster.language.errors import ClusterError
 
 KEYS_MAX = 65_536
 """Number of recent notification keys kept for deduplication."""
+EventKey: TypeAlias = tuple[str, str, int, int]
+
+
+def _key_of(notification: Notification) -> EventKey:
+    # The cluster forgets a key in time, and a publisher may then use it for another event.
+    content = hash(msgspec.json.encode(notification.event))
+    return notification.publisher, notification.batch_id, notification.event_index, content
+
+
+class EventKeys:
+    """The keys of one publication's events, which its receivers share."""
+
+    def __init__(self) -> None:
+        self._keys: dict[int, EventKey] = {}
+
+    def of(self, notifications: list[Notification]) -> list[EventKey]:
+        """Return the key of each notification."""
+        keys = self._keys
+        return [
+            keys.get(one.event_index) or keys.setdefault(one.event_index, _key_of(one))
+            for one in notifications
+        ]
 
 
 class AckTracker:
@@ -47,7 +69,8 @@ class AckTracker:
         self._acknowledged = 0  # acknowledged to the cluster
         self._open: deque[int] = deque()  # delivered but not yet processed
         self._lost = 0
-        self._keys: OrderedDict[tuple[str, str, int, int], None] = OrderedDict()
+        self._keys: set[EventKey] = set()
+        self._key_order: deque[EventKey] = deque()
 
     @property
     def unacknowledged_count(self) -> int:
@@ -68,7 +91,7 @@ class AckTracker:
         self._acknowledged = sequence - 1
         return is_new
 
-    def hear(self, notification: Notification) -> Notification | None:
+    def hear(self, notification: Notification, key: EventKey | None = None) -> Notification | None:
         """Return a notification with its `dropped` count set, or None for a duplicate.
 
         Notifications that arrive before `begin` belong to an earlier listener and will be resent.
@@ -81,18 +104,30 @@ class AckTracker:
             return None
         self._lost += sequence - self._next
         self._next = sequence + 1
-        # The cluster forgets a key in time, and a publisher may then use it for another event.
-        content = hash(msgspec.json.encode(notification.event))
-        key = (notification.publisher, notification.batch_id, notification.event_index, content)
+        key = key or _key_of(notification)
         if key in self._keys:
             self.repeated_count += 1
             return None
-        self._keys[key] = None
-        if len(self._keys) > KEYS_MAX:
-            self._keys.popitem(last=False)
+        self._remember([key])
         self._open.append(sequence)
         lost, self._lost = self._lost, 0
         return notification._replace(dropped=lost) if lost else notification
+
+    def hear_many(self, notifications: list[Notification], keys: list[EventKey]) -> list[Notification]:
+        """Like `hear`, for consecutive notifications of one publication; return those that are new."""
+        first = notifications[0].sequence
+        if self.number is None or first != self._next or self._lost or not self._keys.isdisjoint(keys):
+            return list(filter(None, map(self.hear, notifications, keys)))
+        self._next += len(keys)
+        self._remember(keys)
+        self._open.extend(range(first, self._next))
+        return notifications
+
+    def _remember(self, keys: list[EventKey]) -> None:
+        self._keys.update(keys)
+        self._key_order.extend(keys)
+        while len(self._key_order) > KEYS_MAX:
+            self._keys.discard(self._key_order.popleft())
 
     def mark_processed(self, sequence: int) -> None:
         """Mark everything up to `sequence` as processed."""
@@ -133,14 +168,14 @@ class BaseDurableListener(BaseListener):
         self.window = window
         self.receipts = AckTracker(window)
         self._by_hand = by_hand
-        self._send_ack = say
+        self._send_ack = self.send_ack_soon = say  # the session may let the latter wait for others
         self._taken: Notification | None = None
         self._taker: object = None  # the thread or task that is handling it
 
     @property
     def listen_fields(self) -> dict[str, Any]:
         """Header fields of the ``listen`` request."""
-        return {"owner": self.owner, "durable": self.durable, "window": self.window}
+        return {**super().listen_fields, "durable": self.durable, "window": self.window}
 
     def acknowledge(self, notification: Notification | None = None) -> None:
         """Acknowledge a notification (by default the latest) and all earlier ones.
@@ -172,10 +207,12 @@ class BaseDurableListener(BaseListener):
         elif not self._queue:
             self._flush_acks(at_rest=True)
 
-    def hear_many(self, notifications: list[Notification], now_s: float) -> None:
-        """Queue the notifications of one push."""
-        for notification in notifications:
-            self.hear(notification, now_s)
+    def hear_stored(self, notifications: list[Notification], keys: EventKeys) -> None:
+        """Queue this receiver's notifications of a bulk push."""
+        if new := self.receipts.hear_many(notifications, keys.of(notifications)):
+            self._queue.extend(new)
+        elif not self._queue:
+            self._flush_acks(at_rest=True)
 
     def tell(self, count_max: int = 1) -> int:
         """Pass queued notifications to `on_notification`; requeue one at which the callback raises."""
@@ -184,7 +221,7 @@ class BaseDurableListener(BaseListener):
         try:
             return super().tell(count_max)
         finally:
-            self._flush_acks(at_rest=not self._queue)
+            self._flush_acks(at_rest=not self._queue, may_wait=True)
 
     def _call_each(self, queue: NotificationQueue, count_max: int) -> int:
         call = self.on_notification
@@ -243,12 +280,12 @@ class BaseDurableListener(BaseListener):
         """Return whether closing proves that the latest notification has been handled."""
         return self.on_notification is None and self._taker is self._caller()
 
-    def _flush_acks(self, at_rest: bool) -> None:
+    def _flush_acks(self, at_rest: bool, may_wait: bool = False) -> None:
         self.receipts.mark_processed(self._queue.handled_sequence)
         # Also after `close`, for a handler that was still running then.
         sequence = None if self._error is not None else self.receipts.due(at_rest or self.closed)
         if sequence is not None and self.receipts.number is not None:
-            self._send_ack(self.receipts.number, sequence)
+            (self.send_ack_soon if may_wait else self._send_ack)(self.receipts.number, sequence)
 
 
 class DurableListener(BaseDurableListener, Listener):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from itertools import chain, repeat
+from itertools import accumulate, chain, pairwise, repeat
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -16,7 +16,7 @@ from pubsub_cluster.language.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, Message
 from pubsub_cluster.protocol.multicast import Entries, Record
-from pubsub_cluster.protocol.pushes import Push, decode_push
+from pubsub_cluster.protocol.pushes import DurablePush, Push, columns_of, decode_durable_push, decode_push
 
 _ANY_SIZE = replace(DEFAULT_LIMITS, name_size_bytes_max=sys.maxsize)
 ListenKey: TypeAlias = tuple[str, str | None]
@@ -89,28 +89,52 @@ def notifications_from_push(header: dict[str, Any]) -> list[Notification]:
         raise ProtocolError("a notification has a missing or invalid field", seen=repr(error)) from None
 
 
-def notifications_from_bulk(message: Message) -> tuple[Push, list[Notification]]:
-    """Decode a bulk push; raise `ProtocolError` if it is malformed. Each event is decoded once."""
+def notifications_from_bulk(message: Message) -> list[tuple[ListenKey, list[Notification]]]:
+    """Decode a bulk push into each listener's notifications; raise `ProtocolError` if it is malformed."""
     try:
-        push, columns = decode_push(message.buffers[0])
-        events = {index: decode_event(text) for index, text in push.events.items()}
-        owners: Iterable[str] = push.owners
-        if len(push.owners) != len(columns.sequences):
-            owners = chain.from_iterable(map(repeat, push.owners, push.counts))
-        fields = zip(
-            owners,
-            repeat(message.header["publisher"]),
-            repeat(message.header["batch_id"]),
-            columns.event_indexes,
-            columns.handles,
-            columns.ids,
-            map(events.__getitem__, columns.event_indexes),
-            columns.sequences,
-            repeat(0),
-        )
-        return push, _notifications(fields)
-    except (LookupError, msgspec.DecodeError) as error:
-        raise ProtocolError("a notification has a missing or invalid field", seen=repr(error)) from None
+        origin = message.header["publisher"], message.header["batch_id"]
+        if "durable" in message.header:
+            return _durable_runs(decode_durable_push(message.buffers[0]), *origin)
+        push = decode_push(message.buffers[0])
+        found = _live_notifications(push, *origin)
+    except (LookupError, ValueError, msgspec.DecodeError) as error:
+        raise ProtocolError("a push of notifications cannot be read", seen=repr(error)) from None
+    if "all" in message.header:
+        return [((ALL_OWNERS, None), found)] if found else []
+    runs = zip(push.owners, pairwise([0, *accumulate(push.counts)]), strict=True)
+    return [((owner, None), found[first:stop]) for owner, (first, stop) in runs if first < stop]
+
+
+def _live_notifications(push: Push, publisher: str, batch_id: str) -> list[Notification]:
+    event_indexes, sequences, handles, ids = columns_of(push)
+    events = map(_decode_events(push.events).__getitem__, event_indexes)
+    owners: Iterable[str] = push.owners
+    if len(push.owners) != len(sequences):
+        owners = chain.from_iterable(map(repeat, push.owners, push.counts))
+    origin = repeat(publisher), repeat(batch_id)
+    return _notifications(zip(owners, *origin, event_indexes, handles, ids, events, sequences, repeat(0)))
+
+
+def _durable_runs(
+    push: DurablePush, publisher: str, batch_id: str
+) -> list[tuple[ListenKey, list[Notification]]]:
+    events = _decode_events(push.events)
+    runs: list[tuple[ListenKey, list[Notification]]] = []
+    for name, first, rows in push.runs:
+        owner = rows[0].owner
+        fields = [
+            (owner, publisher, batch_id, (at := row.event_index), row.handles, row.ids, events[at], number, 0)
+            for number, row in enumerate(rows, first)
+        ]
+        runs.append(((owner, name), _notifications(fields)))
+    return runs
+
+
+def _decode_events(texts: Mapping[int, bytes]) -> dict[int, Any]:
+    decode = msgspec.json.decode
+    return {
+        at: plain_event(decode(text)) if b"$float" in text else decode(text) for at, text in texts.items()
+    }
 
 
 def _notifications(fields: Iterable[tuple[Any, ...]]) -> list[Notification]:
@@ -142,12 +166,6 @@ def notifications_from_record(
     )
     columns = entries.handles, entries.ids, event, entries.sequences, repeat(0, count)
     return _notifications(zip(owners, publisher, batch_id, event_index, *columns, strict=True))
-
-
-def decode_event(text: bytes) -> Any:
-    """Decode the JSON of a pushed event."""
-    event = msgspec.json.decode(text)
-    return plain_event(event) if b"$float" in text else event
 
 
 def plain_event(value: Any) -> Any:

@@ -18,6 +18,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mappi
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
+from pubsub_cluster.client.durable import BaseDurableListener, EventKeys
 from pubsub_cluster.client.gaps import GapResolver
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
 from pubsub_cluster.client.notifications import (
@@ -41,7 +42,7 @@ from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMoni
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.language.errors import CallerError, ProtocolError, PubSubError
-from pubsub_cluster.protocol.messages import ALL_OWNERS, MISSED_MAX, UNMATCHED, Buffer, Message, Op
+from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, MISSED_MAX, UNMATCHED, Buffer, Message, Op
 
 # How long to wait for a missing socket file, in case the cluster is starting.
 ABSENT_S = 1.0
@@ -51,6 +52,7 @@ UNLISTEN_S = 1.0
 RECONNECT_WAIT_S = 0.6
 # More than can be in flight, so that every queued reply is read before a request times out.
 MESSAGES_PER_ROUND_MAX = 1_024
+ACK_DELAY_S = 0.01
 LARGE_PUSH_BYTES = 1 << 12
 INTERRUPTED = "Listeners may have missed an unknown number of notifications while they were disconnected."
 
@@ -96,6 +98,8 @@ class Session:
         self._unreported_count = 0
         self._report: Request | None = None
         self._callbacks = CallbackQueue()
+        self._acks: dict[int, int] = {}  # unsent, by receiver
+        self._acks_due_s = 0.0
         self._looked_s = -math.inf
         self._callback_count = 0
         self._checked_hello: dict[str, Any] = {}
@@ -130,6 +134,8 @@ class Session:
     def close(self) -> None:
         """Close the socket; the cluster forgets listeners whose connection is gone."""
         if not self.closed:
+            if self._acks and self._pid == os.getpid():
+                self._send_acks()
             self.closed = True
             for listener in self._listeners.values():
                 listener.closed = True
@@ -177,6 +183,8 @@ class Session:
         return self._submit(op, fields, buffers, start_s)
 
     def _submit(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], now_s: float) -> Request:
+        if self._acks:  # they precede an `unlisten`, for example
+            self._send_acks()
         request, instructions = self.connection.submit(op, fields, buffers, now_s, self.timeout_s)
         self._do(instructions)
         return request
@@ -238,6 +246,8 @@ class Session:
         listener.on_notification, listener.guard, listener.unlocked = on_notification, self, self.unlocked
         listener.takes_records = durable is None and self._way != "unicast"
         listener.takes_bulk = "bulk" in hello
+        if isinstance(listener, BaseDurableListener):
+            listener.send_ack_soon = self._acknowledge_soon
         previous = self._listeners.get(key)
         self._listeners[key] = listener  # before the answer, which notifications may follow at once
         try:
@@ -255,7 +265,22 @@ class Session:
 
     def acknowledge(self, number: int, sequence: int) -> None:
         """Send a durable receiver's acknowledgement without waiting for the reply."""
-        self.post(Op.ACKNOWLEDGE, {"number": number, "sequence": sequence})
+        self._acks[number] = sequence
+        self._send_acks()
+
+    def _acknowledge_soon(self, number: int, sequence: int) -> None:
+        """Let the acknowledgements of callbacks that run in quick succession share a request."""
+        self._acks[number] = sequence
+        if len(self._acks) >= ACKNOWLEDGED_MAX or time.monotonic() >= self._acks_due_s:
+            self._send_acks()
+
+    def _send_acks(self) -> None:
+        acks, self._acks, self._acks_due_s = self._acks, {}, time.monotonic() + ACK_DELAY_S
+        if len(acks) > 1 and "bulk" in (self.connection.hello or ()):
+            self.post(Op.ACKNOWLEDGE, {"number": list(acks), "sequence": list(acks.values())})
+            return
+        for number, sequence in acks.items():
+            self.post(Op.ACKNOWLEDGE, {"number": number, "sequence": sequence})
 
     def post(self, op: Op, fields: Mapping[str, Any]) -> None:
         """Send a request whose reply is of no interest."""
@@ -334,6 +359,8 @@ class Session:
 
     async def _pump(self, done: Callable[[], bool], deadline_s: float) -> None:
         """Handle messages and timers until `done` or the deadline, then run callbacks."""
+        if self._acks:
+            self._send_acks()
         while not done() and not self.closed:
             now_s = time.monotonic()
             self._wait(done, min(self._wake_at_s(), deadline_s, now_s + HEARTBEAT_S) - now_s)
@@ -402,7 +429,13 @@ class Session:
             self._callback_count += 1
             if callback is not None:
                 callback()
-        self._callbacks.tell()
+        if self._callbacks:
+            self._acks_due_s = time.monotonic() + ACK_DELAY_S
+            try:
+                self._callbacks.tell()
+            finally:
+                if self._acks:
+                    self._send_acks()
 
     def _close_transport(self) -> None:
         self._transport.close()
@@ -439,15 +472,15 @@ class Session:
 
     def _take_bulk(self, message: Message) -> None:
         """Hand the notifications of a bulk push to their listeners."""
-        push, notifications = notifications_from_bulk(message)
-        runs = zip(push.owners, push.counts, strict=True)
-        first, now_s = 0, time.monotonic()
-        for owner, count in [(ALL_OWNERS, len(notifications))] if "all" in message.header else runs:
-            listener = self._listeners.get((owner, None))
-            if listener is not None and count:
-                listener.hear_many(notifications[first : first + count], now_s)
+        now_s, keys = time.monotonic(), EventKeys()
+        for key, notifications in notifications_from_bulk(message):
+            listener = self._listeners.get(key)
+            if isinstance(listener, BaseDurableListener):
+                listener.hear_stored(notifications, keys)
+                self._callbacks.note(listener)
+            elif listener is not None:
+                listener.hear_many(notifications, now_s)
                 self._note(listener)
-            first += count
 
     def _note(self, listener: BaseListener) -> None:
         """Follow a listener's gaps and schedule its callback after it has received something."""

@@ -192,9 +192,11 @@ _ALWAYS = frozenset({"op", "request"})
 _OPS = {op.value: op for op in Op}
 INVITE_FIELDS = frozenset({"generation", "groups", "token"})
 NOTIFY_FIELDS = frozenset({"owner", "durable", "publisher", "batch_id", "dropped", "events", "ended"})
-BULK_FIELDS = frozenset({"publisher", "batch_id", "all"})
+BULK_FIELDS = frozenset({"publisher", "batch_id", "all", "durable"})
 MISSED_MAX = 1 << 32
 """Lost notifications that one ``ping`` can report."""
+ACKNOWLEDGED_MAX = 10_000
+"""Receivers in one ``acknowledge``."""
 WINDOW_DEFAULT, WINDOW_MAX = 1_000, 100_000
 """Default and maximum number of unacknowledged notifications for a durable receiver."""
 

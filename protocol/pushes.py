@@ -1,19 +1,18 @@
-"""Live notifications in bulk: one message per connection and publication, with arrays for a body.
+"""Notifications in bulk: one message per connection and publication.
 
-The coordinator only gathers and slices the arrays. The objects are made by whoever receives them.
+A live push holds arrays, which the coordinator only gathers and slices. A durable one holds stored rows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import accumulate, pairwise
-from typing import NamedTuple, TypeVar
+from typing import Annotated, NamedTuple, TypeVar
 
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.protocol.blocks import Row
 
 NOTIFICATION = np.dtype([("sequence", "<u8"), ("event_index", "<u4"), ("match_count", "<u4")])
 MATCH = np.dtype([("handle", "<u8"), ("id_size", "<u4")])
@@ -21,7 +20,7 @@ _Item = TypeVar("_Item")
 
 
 class Push(msgspec.Struct, array_like=True, gc=False):
-    """The body of a bulk push. Names are as their tenant knows them.
+    """The body of a live push. Names are as their tenant knows them.
 
     Attributes
     ----------
@@ -43,6 +42,21 @@ class Push(msgspec.Struct, array_like=True, gc=False):
     ids: bytes
 
 
+class DurablePush(msgspec.Struct, array_like=True, gc=False):
+    """The body of a push to durable receivers.
+
+    Attributes
+    ----------
+    events : dict of int to bytes
+        JSON by index in the publication.
+    runs : list of (str, int, list of Row)
+        For each receiver: its name, the sequence of its first row, and its rows.
+    """
+
+    events: dict[int, bytes]
+    runs: list[tuple[str, int, Annotated[list[Row], msgspec.Meta(min_length=1)]]]
+
+
 class PushColumns(NamedTuple):
     """The notifications of a push, with one item for each in every column."""
 
@@ -53,16 +67,8 @@ class PushColumns(NamedTuple):
 
 
 encode_push = msgspec.msgpack.Encoder().encode
-_decode_push = msgspec.msgpack.Decoder(Push).decode
-
-
-def decode_push(frame: Buffer) -> tuple[Push, PushColumns]:
-    """Decode the body of a bulk push; raise `ProtocolError` if it is malformed."""
-    try:
-        push = _decode_push(frame)
-        return push, columns_of(push)
-    except (msgspec.DecodeError, ValueError) as error:
-        raise ProtocolError("a push of notifications cannot be read", seen=str(error)) from None
+decode_push = msgspec.msgpack.Decoder(Push).decode
+decode_durable_push = msgspec.msgpack.Decoder(DurablePush).decode
 
 
 def columns_of(push: Push) -> PushColumns:

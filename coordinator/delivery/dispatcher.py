@@ -76,7 +76,7 @@ class Dispatcher:
 
     @property
     def active(self) -> bool:
-        """Whether there are any listeners, present or expected back, or durable receivers."""
+        """Whether there are any listeners, present or expected back."""
         return self.listeners.has_owners
 
     def listen(
@@ -118,12 +118,12 @@ class Dispatcher:
 
     def keep(self, owner: str, on: bool) -> None:
         """Record whether an owner has durable receivers."""
-        self.counters.begin(self.listeners.keep(owner, on), owner)
+        self.counters.keep(owner, on)
 
     def pushed(self, owner: str, notifications: int, size_bytes: int) -> None:
         """Count a push to a durable receiver."""
         self.sent += notifications
-        self.counters.unicast(self.listeners.number_of(owner), notifications, size_bytes)
+        self.counters.durable(owner, notifications, size_bytes)
 
     def tick(self, now_s: float) -> None:
         """Run multicast timers and periodically remove disconnected listeners."""

@@ -43,17 +43,18 @@ class ListenHandler:
         """Return the reply, or None if it is sent later, once the change is durable."""
         header, delivery, durable = message.header, self.delivery, self.durable
         if op is Op.ACKNOWLEDGE:
-            durable.acknowledge(header["number"], header["sequence"], who.check_owner)
+            acknowledge = durable.acknowledge_many if type(header["number"]) is list else durable.acknowledge
+            acknowledge(header["number"], header["sequence"], who.check_owner)
             return Reply({})
         if "unmatched" in header:
             return self._answer_operator(identity, header, op, who.scope.tenant)
         if "all" in header:
             return self._answer_all(identity, header, op, stream_of(who.scope.tenant))
         owner = who.stored_owner(self._name(header.get("owner"), "owner"))
+        in_bulk = header.get("bulk") is True
         if header.get("durable") is None and op is not Op.FORGET:
             if op is Op.LISTEN:
                 by_records = header.get("records") is True and _may_take_records(who)
-                in_bulk = header.get("bulk") is True
                 return Reply(delivery.listen(identity, owner, time.monotonic(), by_records, in_bulk))
             delivery.unlisten(identity, owner)
             return Reply({})
@@ -61,7 +62,7 @@ class ListenHandler:
         name = self._name(header["durable"], "name of a durable receiver")
         match op:
             case Op.LISTEN:
-                fields = durable.listen(identity, message.request, owner, name, header.get("window"))
+                fields = durable.listen(identity, message.request, owner, name, header.get("window"), in_bulk)
             case Op.UNLISTEN:
                 durable.unlisten(identity, owner, name)
             case _:

@@ -9,9 +9,9 @@ from typing import Any
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.errors import ProtocolError, StoreError
+from pubsub_cluster.language.errors import ProtocolError, PubSubError, StoreError
 from pubsub_cluster.language.tenants import unqualified
-from pubsub_cluster.protocol.messages import WINDOW_DEFAULT, WINDOW_MAX, Buffer
+from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, WINDOW_DEFAULT, WINDOW_MAX, Buffer
 
 SHOWN_MAX = 100
 
@@ -36,13 +36,13 @@ class ReceiverHandler:
     ) -> None:
         self._durable, self._on_owner, self._reply = durable, on_owner, reply
         self._queues, self._sender = durable.outbox.queues, durable.sender
-        self._asking: dict[tuple[str, str], list[tuple[bytes, str, int]]] = {}  # awaiting a receiver's commit
+        self._asking: dict[tuple[str, str], list[tuple[bytes, str, int, bool]]] = {}  # awaiting a commit
         for queue in self._queues:
             if queue.definition is None:
                 on_owner(queue.owner, True)
 
     def listen(
-        self, identity: bytes, request: str, owner: str, name: str, window: Any
+        self, identity: bytes, request: str, owner: str, name: str, window: Any, takes_bulk: bool = False
     ) -> dict[str, Any] | None:
         """Attach a connection to a receiver; return the reply, or None if it is deferred.
 
@@ -58,10 +58,10 @@ class ReceiverHandler:
             )
         receiver = self._queues.find(owner, name)
         if receiver is not None and receiver.is_open:
-            return self._connected(receiver, identity, window)
+            return self._connected(receiver, identity, window, takes_bulk)
         if receiver is None:
             self._durable.create(owner, name, None, partial(self._on_made, owner, name))
-        self._asking.setdefault((owner, name), []).append((identity, request, window))
+        self._asking.setdefault((owner, name), []).append((identity, request, window, takes_bulk))
         return None
 
     def unlisten(self, identity: bytes, owner: str, name: str) -> None:
@@ -101,18 +101,38 @@ class ReceiverHandler:
         if (receiver := self._durable.outbox.acknowledge(number, sequence)) is not None:
             self._sender.wake(receiver)
 
+    def acknowledge_many(
+        self, numbers: list[Any], sequences: Any, check_owner: Callable[[str], None]
+    ) -> None:
+        """Call `acknowledge` for each pair. The first error is raised after all others have been applied."""
+        if type(sequences) is not list or not len(numbers) == len(sequences) <= ACKNOWLEDGED_MAX:
+            raise ProtocolError(
+                "`number` and `sequence` must be two integers, or two lists of the same length",
+                seen=len(numbers),
+                limit=ACKNOWLEDGED_MAX,
+            )
+        first_error = None
+        for number, sequence in zip(numbers, sequences, strict=True):
+            try:
+                self.acknowledge(number, sequence, check_owner)
+            except PubSubError as error:
+                first_error = first_error or error
+        if first_error is not None:
+            raise first_error
+
     def _on_made(self, owner: str, name: str, error: StoreError | None) -> None:
         receiver = self._queues.find(owner, name)
         if receiver is not None:
             self._on_owner(owner, True)
-        for identity, request, window in self._asking.pop((owner, name)):
-            fields = {} if receiver is None else self._connected(receiver, identity, window)
+        for identity, request, window, takes_bulk in self._asking.pop((owner, name)):
+            fields = {} if receiver is None else self._connected(receiver, identity, window, takes_bulk)
             self._reply(identity, Reply(fields, error=error).frames(request))
 
-    def _connected(self, receiver: Queue, identity: bytes, window: int) -> dict[str, Any]:
+    def _connected(self, receiver: Queue, identity: bytes, window: int, takes_bulk: bool) -> dict[str, Any]:
         # After a reconnect, the request on the closed connection may be read later than its repetition.
         if receiver.identity in (None, identity) or not self._sender.is_gone(receiver, identity):
             before = self._queues.connect(receiver, identity, window)
+            receiver.takes_bulk = takes_bulk
             if before is not None:
                 self._sender.end(receiver, before, "taken_over")
         self._sender.wake(receiver)

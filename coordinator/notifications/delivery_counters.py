@@ -17,6 +17,7 @@ import numpy.typing as npt
 OWNERS_KEPT_MAX = 10_000
 """Maximum number of owners without listeners whose counters are kept."""
 COLUMNS = ("notifications", "dropped", "bytes_sent", "receipts", "wasted_receipts")
+_ZEROS = np.zeros(len(COLUMNS), np.int64)
 
 
 class OwnerCounters(NamedTuple):
@@ -60,6 +61,7 @@ class DeliveryCounters:
         self._owner_of: list[str | None] = []
         self._number_of: dict[str, int] = {}
         self._kept: OrderedDict[str, npt.NDArray[np.int64]] = OrderedDict()
+        self._durable: dict[str, list[int]] = {}
         self._groups: dict[int, GroupCounters] = {}
         self._generation = 0
 
@@ -74,9 +76,7 @@ class DeliveryCounters:
             return
         if before is not None:
             del self._number_of[before]
-            self._kept[before] = self._columns[:, number].copy()
-            if len(self._kept) > OWNERS_KEPT_MAX:
-                self._kept.popitem(last=False)
+            self._retire(before, self._columns[:, number].copy())
         elsewhere = self._number_of.pop(owner, None)
         if elsewhere is not None:
             self._owner_of[elsewhere] = None
@@ -85,11 +85,26 @@ class DeliveryCounters:
         self._number_of[owner] = number
         self._columns[:, number] = self._kept.pop(owner, 0)
 
-    def unicast(self, number: int, notifications: int, size_bytes: int) -> None:
-        """Count a unicast message."""
-        column = self._columns[:, number]
-        column[0] += notifications
-        column[2] += size_bytes
+    def _retire(self, owner: str, counted: npt.NDArray[np.int64]) -> None:
+        self._kept[owner] = counted
+        if len(self._kept) > OWNERS_KEPT_MAX:
+            self._kept.popitem(last=False)
+
+    def keep(self, owner: str, on: bool) -> None:
+        """Start or stop counting pushes to an owner's durable receivers, which need no number."""
+        if on:
+            self._durable.setdefault(owner, [0] * len(COLUMNS))
+        elif (counted := self._durable.pop(owner, None)) is not None:
+            if (number := self._number_of.get(owner)) is not None:
+                self._columns[:, number] += counted
+            else:
+                self._retire(owner, np.array(counted, np.int64) + self._kept.pop(owner, 0))
+
+    def durable(self, owner: str, notifications: int, size_bytes: int) -> None:
+        """Count a push to a durable receiver."""
+        counted = self._durable[owner]
+        counted[0] += notifications
+        counted[2] += size_bytes
 
     def pushed(self, numbers: list[int], notifications: list[int], size_bytes: list[int]) -> None:
         """Count the shares of several owners in unicast messages; numbers may repeat."""
@@ -136,15 +151,14 @@ class DeliveryCounters:
     def of(self, owner: str) -> OwnerCounters:
         """Return an owner's counters; zeros for an unknown owner."""
         number = self._number_of.get(owner)
-        if number is not None:
-            return OwnerCounters(*self._columns[:, number].tolist())
-        kept = self._kept.get(owner)
-        return OwnerCounters(0, 0, 0, 0, 0) if kept is None else OwnerCounters(*kept.tolist())
+        live = self._kept.get(owner, _ZEROS) if number is None else self._columns[:, number]
+        return OwnerCounters(*(live + self._durable.get(owner, 0)).tolist())
 
     def most(self, count: int, is_wanted: Callable[[str], bool] = bool) -> list[str]:
         """Return the top `count` owners by notifications sent."""
         sent = {owner: int(self._columns[0, number]) for owner, number in self._number_of.items()}
         sent |= {owner: int(column[0]) for owner, column in self._kept.items()}
+        sent |= {owner: sent.get(owner, 0) + counted[0] for owner, counted in self._durable.items()}
         return sorted(filter(is_wanted, sent), key=lambda owner: (-sent[owner], owner))[:count]
 
     def groups(self) -> dict[int, dict[str, Any]]:

@@ -67,7 +67,7 @@ class Listener:
 
 @dataclass(slots=True)
 class ListenedOwner:
-    """An owner that has listeners or durable receivers.
+    """An owner that has listeners, present or expected back.
 
     Attributes
     ----------
@@ -98,8 +98,6 @@ class Listeners:
         Next sequence for each owner number.
     listener_counts : int32[numbers]
         Connections that listen.
-    is_kept : bool[numbers]
-        Whether the owner has durable receivers, and so is notified even without listeners.
     """
 
     def __init__(self) -> None:
@@ -112,7 +110,6 @@ class Listeners:
         self.count = self.json_count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
-        self.is_kept = np.zeros(_NUMBERS_AT_FIRST, np.bool_)
         # Lazy map from catalogue owner index to number; valid for one epoch.
         self._number_of_owner = np.full(0, _UNKNOWN, np.int32)
         self._numbered_in: Callable[[], CatalogueReader | None] = lambda: None
@@ -204,17 +201,6 @@ class Listeners:
             del self._absent[owner]
             self._leave(self._by_owner[owner])
 
-    def keep(self, owner: str, on: bool) -> int:
-        """Record whether an owner has durable receivers; return its number."""
-        heard = self._by_owner.get(owner) or self._enter(owner)
-        self.is_kept[heard.number] = on
-        self._leave(heard)
-        return heard.number
-
-    def number_of(self, owner: str) -> int:
-        """Return a registered owner's number."""
-        return self._by_owner[owner].number
-
     def _enter(self, owner: str) -> ListenedOwner:
         heard = self._by_owner[owner] = ListenedOwner(owner, unqualified(owner), self._free_number())
         self._by_number[heard.number] = heard
@@ -224,7 +210,7 @@ class Listeners:
         return heard
 
     def _leave(self, heard: ListenedOwner) -> None:
-        if not (heard.listeners or self.is_kept[heard.number] or heard.owner in self._absent):
+        if not (heard.listeners or heard.owner in self._absent):
             del self._by_owner[heard.owner]
             if is_stream(heard.owner):
                 del self._streams[tenant_of(heard.owner)]
@@ -265,5 +251,4 @@ class Listeners:
         if number == len(self.sequences):
             self.sequences = np.concatenate([self.sequences, np.zeros_like(self.sequences)])
             self.listener_counts = np.concatenate([self.listener_counts, np.zeros_like(self.listener_counts)])
-            self.is_kept = np.concatenate([self.is_kept, np.zeros_like(self.is_kept)])
         return number

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.client import durable
-from pubsub_cluster.client.durable import AckTracker, DurableListener
+from pubsub_cluster.client.durable import AckTracker, DurableListener, EventKeys
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.language.errors import ClusterError
 
@@ -213,3 +213,37 @@ def test_nothing_is_acknowledged_that_was_not_dealt_with(steps: list[str], windo
             receipts.begin(1, said + 1)
             for sequence in range(said + 1, sent + 1):
                 assert receipts.hear(notification(sequence)) is None
+
+
+@given(pushes=st.lists(st.tuples(st.integers(-2, 2), st.sampled_from("abc"), st.integers(1, 3)), max_size=8))
+def test_a_push_is_taken_like_its_single_notifications(pushes: list[tuple[int, str, int]]) -> None:
+    singly, in_bulk, sequence = AckTracker(100), AckTracker(100), 1
+    singly.begin(1, 1)
+    in_bulk.begin(1, 1)
+    for jump, batch_id, count in pushes:
+        sequence = max(1, sequence + jump)
+        run = [notification(sequence + at, batch_id)._replace(event_index=at) for at in range(count)]
+        sequence += count
+        assert in_bulk.hear_many(run, EventKeys().of(run)) == [one for one in map(singly.hear, run) if one]
+        assert (in_bulk.repeated_count, in_bulk.due(True)) == (singly.repeated_count, singly.due(True))
+
+
+def test_a_burst_of_callbacks_stops_at_half_a_window_to_acknowledge() -> None:
+    talk = Talk(window=6)
+    talk.listener.on_notification = lambda _: None
+    for sequence in range(1, 6):
+        talk.listener.hear(notification(sequence), 0.0)
+    assert [talk.listener.tell(5), talk.listener.tell(2)] == [3, 2]
+    assert talk.said == [(5, 3), (5, 5)]
+
+
+def test_a_callback_acknowledges_nothing_of_a_receiver_that_was_created_meanwhile() -> None:
+    def replace_receiver(_: Notification) -> None:
+        talk.listener.begin(("life", 6), 1)
+        talk.listener.hear(notification(1, "new"), 0.0)
+
+    talk = Talk(window=1)
+    talk.listener.on_notification = replace_receiver
+    talk.listener.hear(notification(1), 0.0)
+    talk.listener.tell()
+    assert (talk.said, talk.listener.queued_count) == ([], 1)

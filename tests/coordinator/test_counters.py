@@ -85,7 +85,7 @@ def test_what_is_sent_is_counted_by_owner_and_group(
             owners[one] = owner
             counters.begin(one, owner)
         elif kind == "unicast" and isinstance(one, int) and isinstance(other, int) and one in owners:
-            counters.unicast(one, other, 100 * other)
+            counters.pushed([one], [other], [100 * other])
             counters.dropped(one, 1)
             plain[owners[one]] = [
                 a + b for a, b in zip(plain[owners[one]], [other, 1, 100 * other, 0, 0], strict=True)
@@ -122,5 +122,5 @@ def test_owners_that_are_not_listened_to_any_more_are_kept_up_to_a_number(
     counters = DeliveryCounters()
     for number in range(5):
         counters.begin(0, f"o{number}")
-        counters.unicast(0, number + 1, 10)
+        counters.pushed([0], [number + 1], [10])
     assert [counters.of(f"o{number}").notifications for number in range(5)] == [0, 0, 3, 4, 5]

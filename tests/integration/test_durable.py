@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
 
 import pytest
 
-from pubsub_cluster import Client, Cluster
+from pubsub_cluster import AsyncClient, Client, Cluster
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.language.errors import ClusterError
@@ -123,3 +125,36 @@ def test_a_restore_leaves_receivers_and_what_is_kept_for_them(cluster: Cluster, 
     inbox = client.listen("restored", durable="a", timeout_s=TIMEOUT_S)
     told = [(one.event["price"], one.ids, one.sequence) for one in hear(inbox, 2)]
     assert told == [(1, ("r1",), 1), (2, ("r1",), 2)]
+
+
+def test_callbacks_share_an_acknowledgement(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pubsub_cluster.client.session.ACK_DELAY_S", TIMEOUT_S)
+    owners, heard, posted = [f"shared{number}" for number in range(5)], [], []
+    for owner in owners:
+        client.subscribe("shared = 1", owner=owner)
+        client.listen(owner, durable="a", on_notification=heard.append)
+    post = client._session.post
+    monkeypatch.setattr(client._session, "post", lambda op, fields: posted.append(fields) or post(op, fields))
+    client.publish([{"shared": 1}] * 2)
+    while len(heard) < 10:
+        assert client.receive(TIMEOUT_S)
+    assert [fields["sequence"] for fields in posted] == [[2] * 5]
+    assert [waiting(client, owner) for owner in owners] == [0] * 5
+
+
+def test_many_asyncio_receivers_are_all_acknowledged(cluster: Cluster, client: Client) -> None:
+    owners = [f"task{number}" for number in range(20)]
+    client.subscribe_many([{"expr": "task = 1", "owner": owner} for owner in owners])
+
+    async def receive() -> None:
+        heard: asyncio.Queue[Notification] = asyncio.Queue()
+        async with AsyncClient(cluster.data_dir) as consumer:
+            for owner in owners:
+                await consumer.listen(owner, durable="a", window=2, on_notification=heard.put_nowait)
+            await consumer.publish([{"task": 1}] * 5)
+            found = [await heard.get() for _ in range(100)]
+            assert {(one.owner, one.sequence) for one in found} == set(product(owners, range(1, 6)))
+            await consumer.ping()
+
+    asyncio.run(asyncio.wait_for(receive(), TIMEOUT_S))
+    assert sum(waiting(client, owner) for owner in owners) == 0

@@ -69,7 +69,7 @@ class Queue:
         Whether the queue is stored and takes notifications.
     identity : bytes or None
         A receiver's connection. `window` limits its unacknowledged notifications, `pushed` is the next
-        sequence to send, and `is_blocked` signals backpressure.
+        sequence to send, `is_blocked` signals backpressure, and `takes_bulk` selects the format.
     """
 
     number: int
@@ -91,6 +91,7 @@ class Queue:
     window: int = 0
     pushed: int = 1
     is_blocked: bool = False
+    takes_bulk: bool = False
 
     @property
     def tenant(self) -> str:

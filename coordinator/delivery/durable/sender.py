@@ -1,12 +1,14 @@
 """Sends stored notifications to durable receivers.
 
 Each receiver's window and connection queue provide backpressure. Recent chunks come from a cache and older
-ones from disk. Each event-loop iteration sends a bounded number of pushes, round-robin.
+ones from disk. Sending goes in rounds, in which each ready receiver gets its next notifications of one
+record. The receivers of a connection that are at the same record share a message.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import orjson
@@ -16,12 +18,73 @@ from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Push
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.tenants import unqualified
-from pubsub_cluster.protocol.blocks import Block
-from pubsub_cluster.protocol.messages import Buffer, notify_frames
+from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.messages import Buffer, bulk_frames, notify_frames
+from pubsub_cluster.protocol.pushes import DurablePush, encode_push
 
 PUSH_SIZE_BYTES_MAX = 1 << 20
-PUSHES_PER_TURN = 128
-PUSHES_PER_RECEIVER = 16  # per loop iteration, for fairness
+ROW_SIZE_BYTES = 16
+TURN_SIZE_BYTES_MAX = 4 << 20  # per event-loop iteration
+MESSAGE_SIZE_BYTES = 16 << 10  # what a message counts towards that, besides its content
+ROUNDS_PER_TURN = 16
+
+
+class _Message:
+    """A push that is being filled with notifications of one record."""
+
+    def __init__(self, identity: bytes, cache: ChunkCache) -> None:
+        self.identity, self._cache = identity, cache
+        self.parts: list[tuple[Push, list[Row]]] = []
+        self.size_bytes = 0
+        self._events: dict[int, bytes] = {}
+        self._blocks: dict[int, Block] = {}
+
+    def add(self, push: Push) -> bool:
+        """Add what is in memory and fits of a receiver's notifications; return False if that is nothing."""
+        share, events, blocks, size_bytes = push.share, self._events, self._blocks, self.size_bytes
+        ends, start = share.record.chunk_ends, push.sequence - share.first
+        places: Sequence[int] = (
+            range(ends[-1]) if share.places is None else memoryview(share.places).cast("I")
+        )
+        rows = []
+        for place in places[start : start + push.count_max]:
+            chunk = bisect_right(ends, place)
+            if (block := blocks.get(chunk)) is None:
+                if (block := self._cache.get(share.record, chunk)) is None:
+                    break
+                blocks[chunk] = block
+            row = block.rows[place - ends[chunk]]  # counted from the end
+            rows.append(row)
+            size_bytes += ROW_SIZE_BYTES + len(row.owner) + len("".join(row.ids))
+            if row.event_index not in events or not push.receiver.takes_bulk:
+                events[row.event_index] = text = block.events[row.event_index]
+                size_bytes += len(text)
+            if size_bytes >= PUSH_SIZE_BYTES_MAX:
+                break
+        if rows:
+            self.parts.append((push, rows))
+            self.size_bytes = size_bytes
+        return bool(rows)
+
+    def frames(self) -> list[Buffer]:
+        """Encode it."""
+        block = next(iter(self._blocks.values()))
+        push, rows = self.parts[0]
+        if push.receiver.takes_bulk:
+            runs = [(push.receiver.name, push.sequence, rows) for push, rows in self.parts]
+            head = bulk_frames({"publisher": block.publisher, "batch_id": block.batch_id, "durable": True})
+            return [*head, encode_push(DurablePush(self._events, runs))]
+        events = [
+            {
+                "event_index": row.event_index,
+                "sequence": sequence,
+                "handles": row.handles,
+                "ids": row.ids,
+                "event": orjson.Fragment(self._events[row.event_index]),
+            }
+            for sequence, row in enumerate(rows, push.sequence)
+        ]
+        return notify_frames(_header(push.receiver, block.publisher, block.batch_id, events))
 
 
 class DurableSender:
@@ -56,8 +119,8 @@ class DurableSender:
         return bool(self._ready)
 
     def wake(self, receiver: Queue) -> None:
-        """Mark a connected receiver as ready."""
-        if receiver.identity is not None:
+        """Mark a connected receiver as ready, if it has notifications to be sent."""
+        if receiver.identity is not None and receiver.pushed <= receiver.kept:
             self._ready[receiver] = None
 
     def try_again(self) -> None:
@@ -68,61 +131,60 @@ class DurableSender:
                 self._ready[receiver] = None
 
     def work(self) -> None:
-        """Send up to `PUSHES_PER_TURN` pushes."""
-        left = PUSHES_PER_TURN
-        for receiver in list(self._ready):
-            if left <= 0:
+        """Send a bounded amount, round-robin."""
+        room_bytes = TURN_SIZE_BYTES_MAX
+        for _ in range(ROUNDS_PER_TURN):
+            if not self._ready or room_bytes <= 0:
                 return
-            del self._ready[receiver]
-            sent = 0
-            while sent < PUSHES_PER_RECEIVER and self._push_next(receiver):
-                sent += 1
-            if sent == PUSHES_PER_RECEIVER:
-                self._ready[receiver] = None  # behind the others
-            left -= sent
+            room_bytes = self._round(room_bytes)
 
-    def _push_next(self, receiver: Queue) -> bool:
-        push = self._outbox.next_push(receiver)
-        if push is None or receiver.identity is None:
-            return False
-        block, events = self._events(push)
-        if block is None:
-            try:
-                self._cache.request(chunks_since(receiver, push.sequence))
-            except StoreError:
-                receiver.is_blocked = True  # until `try_again`
-            return False
-        frames = notify_frames(_header(receiver, block.publisher, block.batch_id, events))
-        if not self._offer(receiver.identity, frames):
-            receiver.is_blocked = True
-            return False
-        self._outbox.pushed(push, len(events))
-        self._on_push(receiver.owner, len(events), sum(map(len, frames)))
-        return True
-
-    def _events(self, push: Push) -> tuple[Block | None, list[dict[str, Any]]]:
-        """Return a chunk of the push and its events, as far as they are in memory and within the size."""
-        found: Block | None = None
-        events: list[dict[str, Any]] = []
-        room_bytes = PUSH_SIZE_BYTES_MAX
-        while len(events) < push.count_max and room_bytes > 0:
-            chunk, places = push.share.run(push.sequence + len(events), push.count_max - len(events))
-            if (block := self._cache.get(push.share.record, chunk)) is None:
+    def _round(self, room_bytes: int) -> int:
+        """Push to each ready receiver once, as long as there is room; return what is left of it."""
+        shared: dict[tuple[bytes, int], _Message] = {}
+        for receiver in list(self._ready):
+            if room_bytes <= 0:
                 break
-            found = block
-            for place in places:
-                row = block.rows[place]
-                room_bytes -= len(block.events[row.event_index]) + sum(map(len, row.ids))
-                events.append(
-                    {
-                        "event_index": row.event_index,
-                        "sequence": push.sequence + len(events),
-                        "handles": row.handles,
-                        "ids": row.ids,
-                        "event": orjson.Fragment(block.events[row.event_index]),
-                    }
-                )
-        return found, events
+            del self._ready[receiver]
+            push = self._outbox.next_push(receiver)
+            if push is None or receiver.identity is None:
+                continue
+            key = receiver.identity, push.share.record.number
+            message = shared.get(key) if receiver.takes_bulk else None
+            if message is None:
+                message = _Message(receiver.identity, self._cache)
+            counted_bytes = message.size_bytes if message.parts else -MESSAGE_SIZE_BYTES
+            if not message.add(push):
+                self._read(push)
+                continue
+            room_bytes -= message.size_bytes - counted_bytes
+            if not receiver.takes_bulk:
+                self._push(message)
+            elif message.size_bytes < PUSH_SIZE_BYTES_MAX:
+                shared[key] = message
+            else:
+                self._push(shared.pop(key, message))
+        for message in shared.values():
+            self._push(message)
+        return room_bytes
+
+    def _push(self, message: _Message) -> None:
+        frames = message.frames()
+        if not self._offer(message.identity, frames):
+            for push, _ in message.parts:
+                push.receiver.is_blocked = True
+            return
+        size_bytes, count = sum(map(len, frames)), sum([len(rows) for _, rows in message.parts])
+        for push, rows in message.parts:
+            receiver = push.receiver
+            self._outbox.pushed(push, len(rows))
+            self._on_push(receiver.owner, len(rows), size_bytes * len(rows) // count)
+            self.wake(receiver)
+
+    def _read(self, push: Push) -> None:
+        try:
+            self._cache.request(chunks_since(push.receiver, push.sequence))
+        except StoreError:
+            push.receiver.is_blocked = True  # until `try_again`
 
     def on_read(self, has_failed: bool) -> None:
         """Continue after a read, or pause until `try_again`."""
@@ -144,9 +206,9 @@ class DurableSender:
 
     def sweep(self) -> None:
         """Send empty pushes to detect closed connections."""
-        for receiver in self._outbox.queues.connected():
-            if receiver.identity is not None:
-                self._offer(receiver.identity, notify_frames(_header(receiver, "", "", [])))
+        for identity, receiver in {one.identity: one for one in self._outbox.queues.connected()}.items():
+            if identity is not None:
+                self._offer(identity, notify_frames(_header(receiver, "", "", [])))
 
     def _offer(self, identity: bytes, frames: list[Buffer]) -> bool:
         try:

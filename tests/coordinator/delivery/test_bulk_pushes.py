@@ -38,7 +38,7 @@ class Network:
         message = parse_message(frames)
         self.messages[identity].append(sum(map(len, frames)))
         if message.op == "bulk":
-            self.received[identity] += notifications_from_bulk(message)[1]
+            self.received[identity] += [one for _, run in notifications_from_bulk(message) for one in run]
         else:
             self.received[identity] += notifications_from_push(message.header)
         return True

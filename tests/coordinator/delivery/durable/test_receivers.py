@@ -154,8 +154,7 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
     before.until(lambda: before.service.outbox.settled() is None)
     before.store.close()  # and nothing else: as if it were killed
     after = Bench(tmp_path).start()
-    number_of_ann = after.delivery.listeners.number_of("ann")
-    assert after.delivery.listeners.is_kept[number_of_ann] and after.delivery.listeners.count == 0
+    assert not after.delivery.active, "durable receivers cost live delivery nothing"
     assert after.publish("b1", 10, 11, owners=("ann", "bob")) == 0, "published again: it is kept already"
     assert after.receivers.listen(b"e", "r", "ann", "a", 10) == {
         "last": 3,

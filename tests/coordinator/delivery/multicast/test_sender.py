@@ -240,10 +240,11 @@ class Delivering(RuleBasedStateMachine):
         if message.op == "invite":
             self.join(ear, message.header)
             return
-        in_bulk = message.op == "bulk"
-        for told in (
-            notifications_from_bulk(message)[1] if in_bulk else notifications_from_push(message.header)
-        ):
+        if message.op == "bulk":
+            found = [one for _, run in notifications_from_bulk(message) for one in run]
+        else:
+            found = notifications_from_push(message.header)
+        for told in found:
             if told.owner in ear.orderings and told.sequence >= ear.begun[told.owner]:
                 ear.take(told.owner, ear.orderings[told.owner].take(told))
 
