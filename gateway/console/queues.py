@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Any, Literal, TypeAlias
 
@@ -10,19 +11,18 @@ from pubsub_cluster.client.aio import AsyncClient
 QUEUES_SHOWN = 100
 DEAD_LETTERS_SHOWN = 20
 EVENT_BYTES_SHOWN = 4 << 10
+FAILING_S = 60.0
+IDLE_PER_S = 0.05
+LISTING_S = 2.0  # how old the figures may be by the time they are used
 Order: TypeAlias = Literal["attention", "backlog", "oldest", "name"]
 _SUMMED = ("backlog", "leased", "dead_letters", "dropped", "refused", "queued_per_s", "acknowledged_per_s")
+_PROBLEMS = {"suspended": 0, "full": 1, "failing": 2, "no consumer": 3}
 _SORT_KEYS: dict[Order, Callable[[dict[str, Any]], Any]] = {
-    "attention": lambda one: (not one["suspended"], not _is_full(one), -one["dead_letters"], -one["backlog"]),
+    "attention": lambda one: (_PROBLEMS.get(one["state"], 4), -one["dead_letters"], -one["backlog"]),
     "backlog": lambda one: -one["backlog"],
     "oldest": lambda one: -(one["oldest_age_s"] or 0),
     "name": lambda one: one["name"],
 }
-
-
-def _is_full(queue: dict[str, Any]) -> bool:
-    """Return whether a queue has reached its `backlog_max`."""
-    return bool(queue["backlog"] + queue["dead_letters"] >= queue["backlog_max"])
 
 
 async def overview(client: AsyncClient, query: str, order: Order) -> dict[str, Any]:
@@ -33,13 +33,15 @@ async def overview(client: AsyncClient, query: str, order: Order) -> dict[str, A
     totals["suspended"] = sum(bool(one["suspended"]) for one in queues)
     totals["oldest_age_s"] = max((one["oldest_age_s"] or 0 for one in queues if one["backlog"]), default=None)
     text = query.strip().lower()
-    found = sorted((one for one in queues if text in one["name"].lower()), key=_SORT_KEYS[order])
+    found = [one | {"state": _state(one)} for one in queues if text in one["name"].lower()]
+    found.sort(key=_SORT_KEYS[order])
     return {"totals": totals, "found": len(found), "items": found[:QUEUES_SHOWN]}
 
 
 async def details(client: AsyncClient, name: str, after: int) -> dict[str, Any]:
     """Return a queue, and a page of its dead letters with their events as text."""
     queue = await client.queue_get(name)
+    queue["state"] = _state(queue)
     if owners := queue.pop("owners"):
         queue |= {"owner_count": len(owners), "first_owner": owners[0]}
     items = await client.queue_dead_letters(name, after=after, max=DEAD_LETTERS_SHOWN, raw=True)
@@ -52,6 +54,22 @@ async def details(client: AsyncClient, name: str, after: int) -> dict[str, Any]:
         items and await client.queue_dead_letters(name, after=items[-1].sequence, max=1, raw=True)
     )
     return {"queue": queue, "dead_letters": letters, "next": items[-1].sequence if has_more else None}
+
+
+def _state(queue: dict[str, Any]) -> str:
+    if queue["suspended"]:
+        return "suspended"
+    if queue["backlog"] + queue["dead_letters"] >= queue["backlog_max"]:
+        return "full"
+    is_idle = queue["acknowledged_per_s"] < IDLE_PER_S
+    if not queue["backlog"]:
+        return "empty" if is_idle else "active"
+    if error := queue["last_error"]:
+        error_age_s = time.time() - error["at"] / 1e6
+        # What failed may still be waiting; retries can be hours apart.
+        if error_age_s <= (queue["oldest_age_s"] or 0) + LISTING_S and (error_age_s < FAILING_S or is_idle):
+            return "failing"
+    return "active" if queue["webhook"] or queue["consumers"] else "no consumer"
 
 
 def _shortened(event: bytes) -> str:

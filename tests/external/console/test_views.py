@@ -1,6 +1,8 @@
 """The console's views and states, against a real cluster."""
 
 import re
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
@@ -15,7 +17,7 @@ BIG = 2**53 + 1  # JavaScript would round it
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(http=f"127.0.0.1:{free_ports(1)[0]}") as started:
+    with Cluster(http=f"127.0.0.1:{free_ports(1)[0]}", webhook_allow=["127.0.0.1"]) as started:
         yield started
 
 
@@ -137,6 +139,32 @@ def test_dead_letters_are_paged_replayed_and_purged(page, visit, client, expect,
     assert client.queue_get("mail")["backlog"] == 21
     client.queue_delete("mail")
     expect(details.get_by_role("alert")).to_be_visible()
+
+
+def test_a_suspended_webhook_is_resumed(page, visit, client, expect, screenshot):
+    statuses = [410]
+
+    class Target(BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["content-length"]))
+            self.send_response(statuses.pop() if statuses else 204)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Target) as target:
+        threading.Thread(target=target.serve_forever, daemon=True).start()
+        try:
+            client.queue_put("orders", webhook={"url": f"http://127.0.0.1:{target.server_port}/"})
+            client.subscribe("n > 0")
+            client.publish([{"n": 1}])
+            visit("Queues")
+            expect(page.get_by_role("row", name="orders")).to_contain_text(re.compile("Suspended.*410"))
+            page.get_by_role("button", name="orders").press("Enter")
+            screenshot("queue-suspended")
+            page.get_by_role("button", name="Resume").press("Enter")
+            expect(page.get_by_text("1 queued, 1 acknowledged")).to_be_visible()
+            expect(page.get_by_role("button", name="Resume")).to_have_count(0)
+        finally:
+            target.shutdown()
 
 
 def test_an_event_from_the_tail_is_explained(page, visit, client, expect, screenshot):

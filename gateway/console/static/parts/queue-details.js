@@ -6,28 +6,25 @@ import { NONE, bytes, capitalised, counted, duration, indented, integer, rounded
 import { Table } from "./table.js";
 
 const REFRESH_MS = 2000;
-const FAILING_S = 60;
+const TONES = {
+  suspended: "bad",
+  full: "bad",
+  failing: "warning",
+  "no consumer": "warning",
+  active: "good",
+  empty: "neutral",
+};
 
 export const age = (seconds) => (seconds == null ? NONE : duration(seconds));
 export const rate = (value) => (value < 100 ? rounded(Math.round(10 * value) / 10) : integer(value));
-const secondsSince = (microseconds) => Date.now() / 1e3 - microseconds / 1e6;
-const ago = (microseconds) => `${duration(secondsSince(microseconds))} ago`;
+const ago = (microseconds) => `${duration(Date.now() / 1e3 - microseconds / 1e6)} ago`;
 export const lastError = ({ last_error }) => [
   last_error.message,
   " ",
-  element("small.nowrap", ago(last_error.at)),
+  element("small.nowrap", `· ${ago(last_error.at)}`),
 ];
 
-export function stateBadge(queue) {
-  if (queue.suspended) return badge("bad", "Suspended");
-  if (queue.backlog + queue.dead_letters >= queue.backlog_max) return badge("bad", "Full");
-  if (!queue.backlog)
-    return queue.acknowledged_per_s >= 0.05 ? badge("good", "Active") : badge("neutral", "Empty");
-  const error = queue.last_error;
-  if (error && (secondsSince(error.at) < FAILING_S || (queue.webhook && queue.acknowledged_per_s < 0.05)))
-    return badge("warning", "Failing");
-  return queue.webhook || queue.consumers ? badge("good", "Active") : badge("warning", "No consumer");
-}
+export const stateBadge = ({ state }) => badge(TONES[state], capitalised(state));
 
 export function queueDetails({ name, signal, onChange }) {
   const [problems, outcome, suspension] = [slot(), slot(), slot()];
@@ -89,9 +86,9 @@ export function queueDetails({ name, signal, onChange }) {
         element(
           "details.event",
           element("summary", element("code", one.event)),
-          element("pre", indented(one.event)),
+          element("pre", one.event.endsWith("…") ? one.event : indented(one.event)),
         ),
-      "wide",
+      "excerpt",
     ],
     [
       "Actions",

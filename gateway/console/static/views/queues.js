@@ -17,7 +17,7 @@ const ORDERS = {
 };
 
 export function queues({ params, signal }) {
-  const [problems, panel, tiles, extent] = [slot(), slot(), element("div.tiles"), element("small")];
+  const [problems, panel, tiles, extent] = [slot(), slot(), element("div.tiles"), element("small.slot")];
   const query = element("input.grow", {
     type: "search",
     ariaLabel: "Search",
