@@ -58,6 +58,10 @@ def page(found: dict[str, Any]) -> str:
 
     shown = dict(found)
     memory, segments = shown.pop("memory", {}), shown.pop("segments", {})
+    if totals := shown.get("delivery_queues"):  # a row each; `queue show` has the rest
+        names = ("tenant", "name", "backlog", "leased", "dead_letters", "dropped", "suspended")
+        rows = [{name: one[name] for name in names} for one in totals["queues"]]
+        shown["delivery_queues"] = totals | {"queues": rows}
     if memory:
         shown["memory"] = {name: size(size_bytes) for name, size_bytes in memory.items()}
     if segments:

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 SECRET_NOTE = "Keep the secret, to verify the webhook's signatures. It cannot be shown again."
 DEAD_LETTERS_PER_PAGE = 1_000
+QUEUES_SHOWN = 200  # a table takes about a millisecond per row
 _SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
 
 
@@ -131,6 +132,8 @@ def _headers(given: Sequence[str]) -> Iterator[tuple[str, str]]:
 def list_(connect: Callable[[], Client], as_json: bool) -> None:
     """List the queues with their backlogs.
 
+    The table has at most 200: suspended ones, those with dead letters, then the largest. --json has all.
+
     \b
     Example:
       pubsub-cluster queue list
@@ -141,7 +144,12 @@ def list_(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json(found)
     elif found:
-        click.echo(queue_text.listing(found))
+        found.sort(
+            key=lambda one: (not one["suspended"], not one["dead_letters"], -one["backlog"], one["name"])
+        )
+        click.echo(queue_text.listing(found[:QUEUES_SHOWN]))
+        if len(found) > QUEUES_SHOWN:
+            note(f"{QUEUES_SHOWN} of {len(found):,} queues are shown; --json lists all.")
     else:
         note("There are no queues. Create one with `pubsub-cluster queue put NAME`.")
 
@@ -286,7 +294,7 @@ def ack(connect: Callable[[], Client], name: str, receipts: tuple[str, ...], as_
     given = list(_receipts(receipts))
     with connect() as client:
         counts = client.queue_ack(name, given)
-    _print_settled(counts, "Acknowledged", "may have been delivered again", as_json)
+    _print_settled(counts, "Acknowledged", "they are removed too, but may have been delivered again", as_json)
 
 
 @queue.command()
@@ -315,7 +323,7 @@ def nack(
     given = list(_receipts(receipts))
     with connect() as client:
         counts = client.queue_nack(name, given, delay_s=delay_s, error=error)
-    _print_settled(counts, "Reported as failed:", "changed nothing", as_json)
+    _print_settled(counts, "Reported as failed:", "they changed nothing", as_json)
 
 
 def _receipts(arguments: Sequence[str]) -> Iterator[str]:
@@ -344,7 +352,7 @@ def _receipts(arguments: Sequence[str]) -> Iterator[str]:
 def _print_settled(counts: dict[str, int], verb: str, if_late: str, as_json: bool) -> None:
     emit_json(counts) if as_json else click.echo(f"{verb} {counted(counts['settled'], 'notification')}.")
     if counts["late"]:
-        note(f"{counted(counts['late'], 'receipt')} had no lease any more and {if_late}.")
+        note(f"Receipts whose lease had ended: {counts['late']:,}; {if_late}.")
 
 
 @queue.command()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
@@ -73,14 +74,14 @@ def dead_letters(items: Sequence[QueueItem]) -> str:
         (
             str(one.sequence),
             one.owner,
-            _second(one.matched_at),
+            age(max(0.0, time.time() - one.matched_at / 1e6)),
             one.attempt,
             one.error,
             str(one.event, "utf-8"),
         )
         for one in items
     ]
-    headers = ("sequence", "owner", "matched", "attempts", "error", "event")
+    headers = ("sequence", "owner", "age", "attempts", "error", "event")
     return table(headers, rows, width_max=terminal_width())
 
 

@@ -20,7 +20,7 @@ HOOK = "http://127.0.0.1:9/hook"  # never called: its queue gets no notification
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(pin=False) as started:
+    with Cluster(pin=False, webhook_allow=["127.0.0.1"]) as started:
         with started.client() as client:
             client.subscribe("n >= 0", owner=OWNER)
         yield started
