@@ -143,7 +143,7 @@ class QueueHandler:
     def _settings(self, header: dict[str, Any], scope: Scope) -> QueueSettings:
         given = header.get("settings", {})
         if scope.owner is not None and isinstance(given, dict):
-            own = {"owners": [scope.owner], "on_full": "drop_oldest"}
+            own = {"owners": [scope.owner], "owner_prefix": None, "on_full": "drop_oldest"}
             for name, value in own.items():
                 if given.get(name) not in (None, value):
                     raise ForbiddenError(

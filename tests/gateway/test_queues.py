@@ -26,7 +26,7 @@ HOOK = "http://127.0.0.1:9/hook"  # never called: these queues get no notificati
 
 @pytest.fixture(scope="module")
 def served():
-    with Cluster(http="127.0.0.1:0", pin=False) as cluster:
+    with Cluster(http="127.0.0.1:0", pin=False, webhook_allow=["127.0.0.1"]) as cluster:
         yield cluster
 
 
@@ -167,6 +167,8 @@ def test_a_secret_is_returned_once_and_headers_never(http: httpx.Client) -> None
         '{"X-Key": ["hunter2"]}',
         '"X-Key: hunter2"',
         '{"X-Key": hunter2}',
+        '{"X-Key": "hunter2\\n"}',
+        '{"X-Key: hunter2": ""}',
     ],
 )
 def test_errors_do_not_quote_headers(http: httpx.Client, headers: str) -> None:
@@ -206,6 +208,7 @@ def test_roles_owners_and_tenants(served: Cluster, http: httpx.Client) -> None:
         assert outsider.post(f"{QUEUE}/receive").status_code == 404
         assert "queue_backlog" not in outsider.get("/metrics").text
         assert bob.post(f"{QUEUE}/receive").status_code in (403, 404)
+        assert "cannot choose `owner_prefix`" in bob.put("/v1/queues/bob", json={"owner_prefix": "b"}).text
         assert bob.put("/v1/queues/bob", json={"owners": ["bob"]}).status_code == 201
         assert [one["name"] for one in bob.get("/v1/queues").json()["items"]] == ["bob"]
 
@@ -220,8 +223,11 @@ def test_the_console_lists_problems_first_and_totals_all(http: httpx.Client) -> 
         assert (found["totals"]["count"], found["totals"]["backlog"]) == (2, 3)
         return [one["name"] for one in found["items"]]
 
+    assert http.get("/console/queue?name=q").json()["queue"]["state"] == "no consumer"
     assert (names(), names(order="backlog"), names(query="MAL")) == (
         ["small", "q"],
         ["q", "small"],
         ["small"],
     )
+    post(http, "nack", receipts=receipts(http), delay_s=60)
+    assert [one["state"] for one in http.get("/console/queues").json()["items"]] == ["full", "failing"]
