@@ -19,7 +19,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.cluster, pytest.mark.timeout(
     ("tenant", "role", "selection"),
     [
         ("default", ["publisher", "subscriber", "operator"], "--exclude-operation-id-regex"),
-        # Without the rights, because streams never end and a resize could start 256 workers.
+        # Without the rights, because streams never end, a resize could start 256 workers, and a
+        # generated webhook could name any host.
         ("other", ["publisher"], "--include-operation-id-regex"),
     ],
 )
@@ -29,7 +30,7 @@ def test_responses_follow_the_document(tmp_path: Path, tenant: str, role: list[s
         arguments = [
             f"{cluster.started['http']['url']}/v1/openapi.json",
             f"--header=Authorization: {http.headers['authorization']}",
-            f"{selection}=listen|resize",
+            f"{selection}=listen|resize|put_queue",
             "--checks=all",
             # The document cannot say which strings are valid expressions. A batch may succeed in part.
             "--exclude-checks=positive_data_acceptance,negative_data_rejection",
