@@ -17,6 +17,7 @@
 #   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
+#   make queue-faults         kill every process around three queues, 500 times
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
 # DEMO_FLAGS=--no-spark skips the demo's Spark step, and the download of Spark and Java.
@@ -25,7 +26,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -124,6 +125,9 @@ durable-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/durable.py --kills $(or $(KILLS),$(DURABLE_KILLS))
 
 DURABLE_KILLS := 50,50
+
+queue-faults: $(VENV)/.installed-dev
+	$(BIN)/python tests/faults/queue_faults.py
 
 PEERS_FLAGS ?= --keep
 

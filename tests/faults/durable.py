@@ -57,14 +57,14 @@ def receive(data_dir: str, owner: str, name: str, path: str) -> None:
     session.SILENCE_S = SILENCE_S
     process = str(os.getpid())
     with open(path, "ab", buffering=0) as journal, Client(data_dir, timeout_s=PATIENCE_S) as client:
-        _wait_for_cluster(client)
+        wait_for_cluster(client)
         for told in client.listen(owner, durable=name, window=64, on_silence=lambda: None):
             key = told.publisher, told.batch_id, told.event_index
             line = [process, told.sequence, key, told.event["value"], told.dropped]
             journal.write(orjson.dumps(line) + b"\n")
 
 
-def _wait_for_cluster(client: Client) -> None:
+def wait_for_cluster(client: Client) -> None:
     deadline_s = time.monotonic() + PATIENCE_S
     while True:
         try:
@@ -135,7 +135,7 @@ class Publisher(threading.Thread):
         """Publish until stopped."""
         try:
             with Client(self._data_dir, timeout_s=PATIENCE_S, publisher=self._name) as client:
-                _wait_for_cluster(client)
+                wait_for_cluster(client)
                 number = 0
                 while not self.stopping.is_set():
                     number += 1
@@ -302,7 +302,7 @@ def _kill(
         }
         if not sum(left.values()):
             return
-        _wait_for_progress(threads, outcome)
+        wait_for_progress(threads, outcome)
         kind = draw.choices(list(left), list(left.values()))[0]
         if kind == "receiver":
             processes.kill(draw.choice(list(processes.paths)))
@@ -312,7 +312,7 @@ def _kill(
             first_point = None
 
 
-def _wait_for_progress(threads: list[Publisher], outcome: Outcome) -> None:
+def wait_for_progress(threads: list[Publisher], outcome: Outcome) -> None:
     """Wait until something was published, else nothing would be at stake."""
     before = outcome.counts["batches answered"]
     deadline_s = time.monotonic() + PATIENCE_S

@@ -1,0 +1,24 @@
+"""A short run of `queue_faults`, and its judge."""
+
+from __future__ import annotations
+
+import pytest
+from queue_faults import judge, run
+
+
+@pytest.mark.cluster
+@pytest.mark.long
+@pytest.mark.timeout(240)
+def test_queues_survive_a_killed_consumer_and_coordinator():
+    outcome = run(seed=1, faults=2, kinds=("consumer", "coordinator"))
+    assert not outcome.breaches and outcome.counts["received"] > 0
+
+
+@pytest.mark.parametrize(
+    ("batches", "said"),
+    [([1, 1, 2, 1], []), ([2, 1], ["before"]), ([1], ["never got"]), ([1, 2, 3], ["got 0 as"])],
+)
+def test_the_judge_allows_only_repeats(batches, said):
+    sent = {("p", "b1", 0): 0, ("p", "b2", 0): 0}
+    *_, breaches = judge([["u0", "p", f"b{number}", 0, 0] for number in batches], sent, set(sent))
+    assert len(breaches) == len(said) and all(map(str.__contains__, breaches, said))
