@@ -168,7 +168,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.WHOAMI: frozenset({"result"}),
     Op.ACCOUNT: frozenset({"result"}),
     Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include"}),
-    Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more"}),
+    Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more", "version"}),
     Op.SETTLE: frozenset({"settled", "late"}),
 }
 SUBSCRIBE_ITEM_FIELDS = Fields(

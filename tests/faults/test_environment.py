@@ -281,5 +281,8 @@ def test_nothing_but_validity_looks_at_the_wall_clock() -> None:
     expected = [f"coordinator/{module}.py: time.time_ns" for module in modules]
     # Tokens expire across restarts, and the console's charts show the time of day.
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
+    # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
+    others += (*["delivery/durable/service"] * 2, "delivery/durable/webhook_feed", "handlers/queues")
     expected += [f"coordinator/{module}.py: time.time" for module in others]
+    expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])
