@@ -122,7 +122,7 @@ class QueueHandler:
         header = message.header
         action, key = header["action"], (scope.tenant, check_label(header.get("name"), "queue"))
         if key in self._changing:
-            raise BusyError("the queue is being changed", remedy="Retry.", retry_after_s=0.02)
+            raise _being_changed()
 
         def respond(result: dict[str, Any], error: StoreError | None) -> None:
             self._changing.remove(key)
@@ -163,9 +163,11 @@ class QueueHandler:
         match header["action"]:
             case "put":
                 settings = self._settings(header, scope)
-                if settings.webhook is None or before.secret is None:
-                    return _definition(before.number, before.tenant, before.token, settings)
-                return replace(before, settings=settings, suspended=None)
+                sole_owner = before.sole_owner if settings.owners == before.settings.owners else None
+                kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
+                if settings.webhook is None:
+                    return replace(kept, secret=None, previous_secret=None, previous_until=0.0)
+                return replace(kept, secret=before.secret or _new_secret())
             case "resume":
                 return replace(before, suspended=None)
             case "suspend":
@@ -198,6 +200,8 @@ class QueueHandler:
             )
             if action == "resume" or has_new_timing:
                 consumed.leases.end_delays(time.monotonic())
+            if definition.sole_owner != before.sole_owner:  # their rights must be checked again
+                self.durable.consumers.fail_waiters(consumed, _being_changed())
             if action == "suspend" and definition.suspended is not None:
                 consumed.failed(definition.suspended)
                 extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)
@@ -234,15 +238,21 @@ def _scope(header: dict[str, Any], who: Principal) -> Scope:
 def _is_visible(queue: Queue, scope: Scope) -> bool:
     if queue.definition is None or not queue.is_open:
         return False
-    return scope.owner is None or queue.definition.settings.owners == (scope.owner,)
+    return scope.owner is None or queue.definition.sole_owner == scope.owner
 
 
 def _definition(number: int, tenant: str, token: str, settings: QueueSettings) -> Definition:
-    return Definition(number, tenant, token, settings, None if settings.webhook is None else _new_secret())
+    secret = None if settings.webhook is None else _new_secret()
+    sole_owner = settings.owners[0] if settings.owners and len(settings.owners) == 1 else None
+    return Definition(number, tenant, token, settings, secret, sole_owner=sole_owner)
 
 
 def _new_secret() -> str:
     return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
+
+
+def _being_changed() -> BusyError:
+    return BusyError("the queue is being changed", remedy="Retry.", retry_after_s=0.02)
 
 
 def _unknown(name: str) -> UnknownQueueError:

@@ -185,6 +185,9 @@ def test_roles_and_owners_limit_access(client, cluster, tenant):
         ):
             with pytest.raises(ForbiddenError):
                 call()
+        client.queue_put("all", owners=["ann"])  # it still holds bob's notification
+        with pytest.raises(ForbiddenError):
+            bound.queue_receive("all")
 
 
 @pytest.mark.parametrize(
@@ -222,14 +225,15 @@ def test_receipts_of_a_deleted_queue_settle_nothing(client):
 
 def test_a_cancelled_receive_hands_its_notifications_back(client, cluster, tenant):
     client.queue_put("q")
-    publish(client, "ann")
 
     async def run():
         async with AsyncClient(cluster.data_dir, tenant=tenant, timeout_s=WAIT_S_MAX) as consumer:
             await consumer.hello()
-            task = asyncio.create_task(consumer.queue_receive("q", lease_s=3_600))
+            task = asyncio.create_task(consumer.queue_receive("q", wait_s=math.inf, lease_s=3_600))
             await asyncio.sleep(0)  # it has sent its request
             task.cancel()
+            await consumer.ping()
+            publish(client, "ann")
             return await consumer.queue_receive("q", wait_s=WAIT_S_MAX)
 
     assert [item.attempt for item in asyncio.run(run())] == [1]

@@ -147,7 +147,7 @@ class Consumers:
     def remove(self, queue: Queue, error: PubSubError) -> None:
         """Forget a deleted queue, and fail its waiters."""
         if (consumed := self._consumed.pop(queue, None)) is not None:
-            self._fail_waiters(consumed, error)
+            self.fail_waiters(consumed, error)
             self._active.pop(consumed, None)
             self.removed_totals[queue.tenant].update(consumed.totals())
 
@@ -226,7 +226,7 @@ class Consumers:
             if error is None:
                 self._serve(consumed, now_s)
             else:
-                self._fail_waiters(consumed, error)
+                self.fail_waiters(consumed, error)
 
     def _serve(self, consumed: Consumed, now_s: float) -> None:
         leases, waiters = consumed.leases, consumed.waiters
@@ -237,7 +237,7 @@ class Consumers:
             try:
                 is_indexing = not self._index(consumed, waiter, now_s)
             except StoreError as error:
-                self._fail_waiters(consumed, error)
+                self.fail_waiters(consumed, error)
                 return
             if not leases.ready_count or (is_indexing and _lacks_digest_parts(leases, waiter)):
                 break
@@ -337,7 +337,8 @@ class Consumers:
             for item in items:
                 gathering.consumed.leases.nack(gathering.lease, item.sequence, 0.0, None, now_s)
 
-    def _fail_waiters(self, consumed: Consumed, error: PubSubError) -> None:
+    def fail_waiters(self, consumed: Consumed, error: PubSubError) -> None:
+        """Answer a queue's waiting requests with an error."""
         while consumed.waiters:
             waiter = consumed.waiters.popleft()
             self._offer(waiter.identity, Reply({}, error=error).frames(waiter.request))

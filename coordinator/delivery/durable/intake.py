@@ -96,7 +96,7 @@ class QueueIntake:
         event_bytes = np.fromiter(map(len, texts), np.int64, len(texts))
         row_bytes = MATCH_SIZE_BYTES * np.diff(offsets)
         totals = event_bytes + np.add.reduceat(row_bytes, starts)
-        hashes = (event.astype(np.uint64) + _MIX) * np.add.reduceat(matches.handles[chosen] * _MIX, first)
+        hashes = _mixed(event.astype(np.uint64) + np.add.reduceat(_mixed(matches.handles[chosen]), first))
         size_bytes, digest = int(totals.sum()), int(hashes.sum())
         shares = [StoredShare(queue.number, len(event), size_bytes, None, digest) for queue in of_all]
         if route is not None:
@@ -190,6 +190,13 @@ class QueueIntake:
         for share, definition in zip(shares, definitions, strict=True):
             if definition is not None and definition.settings.include:
                 share.size_bytes += size_bytes * share.count // row_count
+
+
+def _mixed(values: np.ndarray) -> np.ndarray:
+    """Scramble 64-bit values, so that different sets of them have different sums."""
+    values = values * _MIX
+    values = (values ^ values >> np.uint64(32)) * _MIX
+    return values ^ values >> np.uint64(32)
 
 
 def _starts(values: np.ndarray) -> I8:

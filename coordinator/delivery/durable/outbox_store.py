@@ -220,6 +220,9 @@ class OutboxStore:
                     yield header, progress.pop(number, {})
             if damaged or intact_count != self.state.record_count:
                 self._discard(connection, damaged, intact_count)
+            elif progress:  # a checkpoint in steps, on a full disk, can leave it
+                with connection:
+                    outbox_format.delete_orphans(connection, self.state)
 
     def _discard(self, connection: sqlite3.Connection, damaged: list[int], intact_count: int) -> None:
         lost_count = max(len(damaged), abs(self.state.record_count - intact_count))

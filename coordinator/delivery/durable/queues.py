@@ -32,6 +32,8 @@ class Definition(msgspec.Struct, frozen=True):
         Of the webhook. The previous one is valid until `previous_until`, in seconds since the epoch.
     suspended : str or None
         Why the webhook gets no requests.
+    sole_owner : str or None
+        The only owner that it has ever taken, whose accounts may therefore use it.
     """
 
     number: int
@@ -42,6 +44,7 @@ class Definition(msgspec.Struct, frozen=True):
     previous_secret: str | None = None
     previous_until: float = 0.0
     suspended: str | None = None
+    sole_owner: str | None = None
 
     def __repr__(self) -> str:
         return f"Definition({self.number})"  # it has secrets

@@ -12,6 +12,7 @@ import pytest
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, consumers, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
 from pubsub_cluster.language.errors import BusyError, LimitError, StoreError
@@ -82,6 +83,17 @@ def test_damaged_progress_repeats_notifications_and_loses_none(tmp_path):
     execute(tmp_path, "UPDATE progress SET value = x'00'")
     with OutboxDriver(tmp_path) as outbox:
         assert len(drain(outbox)) == 24 and outbox.status()["damaged_records"] == 1
+
+
+def test_progress_without_a_record_is_not_applied_to_a_later_one(tmp_path):
+    with OutboxDriver(tmp_path) as outbox:
+        outbox.create_queue("q", owners=OWNERS)
+    with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
+        outbox_format.put_progress(connection, [Progress(1, 1, None, None)])
+    with OutboxDriver(tmp_path) as outbox:
+        outbox.publish("b", [1])
+    with OutboxDriver(tmp_path) as outbox:
+        assert len(drain(outbox)) == 1
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM definitions", "UPDATE definitions SET checksum = 1"])

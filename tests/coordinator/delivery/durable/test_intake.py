@@ -1,0 +1,100 @@
+"""The routing of matches to queues, against a plain reference."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from pubsub_cluster.coordinator.delivery.durable import intake
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
+from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.language.tenants import qualified
+from pubsub_cluster.protocol.queues import QueueSettings
+
+NAMES = ["a", "ab", "abc", "b", "é", "éa"]
+
+
+class Catalogue:
+    """Row i has the id ``s<i>``, the handle i + 1 and the owner ``NAMES[i % 6]``."""
+
+    def __init__(self, tenant, row_count=30):
+        names = [qualified(tenant, name).encode() for name in NAMES]
+        sizes = np.array(list(map(len, names)))
+        self.columns = SimpleNamespace(
+            owner=np.arange(row_count, dtype=np.int32) % len(NAMES),
+            handle=np.arange(1, row_count + 1, dtype=np.uint64),
+            heap=np.frombuffer(b"".join(names), np.uint8),
+            owner_name_start=np.cumsum(sizes) - sizes,
+            owner_name_size=sizes,
+        )
+
+    def id_sizes(self, rows):
+        return np.diff(self.subscription_ids(rows)[0])
+
+    def subscription_ids(self, rows, _skip_bytes=0):
+        ids = [b"s%d" % row for row in rows]
+        return np.cumsum([0, *map(len, ids)]), b"".join(ids)
+
+    def matched(self, tenant, events):
+        rows = np.array([row for event in events for row in event], np.int32)
+        merged = Merged(np.cumsum([0, *map(len, events)]), self.columns.handle[rows], rows)
+        publisher = qualified(tenant, "p")
+        return Matched(publisher, "b", 0, 5, merged, self, len(NAMES), lambda at: [b"%d" % one for one in at])
+
+
+def add(queues, tenant, **settings):
+    number = len(queues) + 1
+    definition = Definition(number, tenant, "t", QueueSettings(**settings))
+    queues.enter(Queue(number, "", f"q{number}", definition, is_open=True))
+    return number
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
+    monkeypatch.setattr(intake, "CHUNK_SIZE_BYTES", 300)
+    draw, queues, takes = random.Random(seed), Queues(), {}
+    tenant = draw.choice(["default", "acme"])
+    catalogue = Catalogue(tenant)
+    router = QueueIntake(queues, lambda _, rows: [(b"%d" % row, b"0") for row in rows])
+    add(queues, "other")
+    for _ in range(6):
+        owners, prefix = tuple(draw.choices(NAMES, k=3)), draw.choice(["a", "ab", "é", "z", ""])
+        if draw.random() < 0.5:
+            takes[add(queues, tenant, owners=owners, include=("metadata",))] = set(owners)
+        else:
+            takes[add(queues, tenant, owner_prefix=prefix)] = {one for one in NAMES if one.startswith(prefix)}
+        events = [sorted(draw.sample(range(30), draw.choice([0, 1, 9]))) for _ in range(12)]
+        blocks, shares = router.route(catalogue.matched(tenant, events)) or ([], [])
+        rows, found = [(block, row) for block in blocks for row in block.rows], {}
+        for share in shares:
+            places = range(len(rows)) if share.places is None else memoryview(share.places).cast("I")
+            assert len(places) == share.count
+            for block, row in map(rows.__getitem__, places):
+                assert block.events[row.event_index] == b"%d" % row.event_index
+                assert row.ids == tuple(f"s{handle - 1}" for handle in row.handles)
+                if queues[share.queue].defined.settings.include:
+                    assert [b"s" + block.metadata[one] for one in row.ids] == list(map(str.encode, row.ids))
+                found.setdefault(share.queue, []).append((row.event_index, row.owner, row.handles))
+        everything = [
+            (index, name, handles)
+            for index, event in enumerate(events)
+            for at, name in enumerate(NAMES)
+            if (handles := tuple(row + 1 for row in event if row % len(NAMES) == at))
+        ]
+        expected = {number: [one for one in everything if one[1] in names] for number, names in takes.items()}
+        assert found == {number: own for number, own in expected.items() if own}
+
+
+def test_a_retry_with_other_matches_has_another_digest():
+    queues, catalogue = Queues(), Catalogue("default")
+    add(queues, "default")
+    router = QueueIntake(queues, None)
+    subsets = [list(rows) for count in range(3) for rows in itertools.combinations(range(7), count)]
+    batches = [events for events in itertools.product(subsets, repeat=2) if any(events)]
+    digests = {router.route(catalogue.matched("default", events)).shares[0].digest for events in batches}
+    assert len(digests) == len(batches)
