@@ -16,6 +16,7 @@ import orjson
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Push
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.shares import Record
 from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.blocks import Block, Row
@@ -27,44 +28,74 @@ ROW_SIZE_BYTES = 16
 TURN_SIZE_BYTES_MAX = 4 << 20  # per event-loop iteration
 MESSAGE_SIZE_BYTES = 16 << 10  # what a message counts towards that, besides its content
 ROUNDS_PER_TURN = 16
+WHOLE_RECORD_SHARE, WHOLE_RECORD_BYTES_MAX = 1 / 16, 4 << 20
 
 
 class _Message:
-    """A push that is being filled with notifications of one record."""
+    """A push that is being filled with notifications of one record.
 
-    def __init__(self, identity: bytes, cache: ChunkCache) -> None:
-        self.identity, self._cache = identity, cache
+    Rows are looked up and measured one by one, until the message has a good part of a small record. From then
+    on the record's size bounds that of the message, as long as no owner comes twice.
+    """
+
+    def __init__(self, identity: bytes, record: Record, cache: ChunkCache) -> None:
+        self.identity, self._record, self._cache = identity, record, cache
         self.parts: list[tuple[Push, list[Row]]] = []
-        self.size_bytes = 0
+        self.size_bytes = self.row_count = 0
+        self._owners: set[str] = set()
         self._events: dict[int, bytes] = {}
         self._blocks: dict[int, Block] = {}
+        self._all_rows: list[Row] | None = None  # empty if the record is too large or not in memory
 
     def add(self, push: Push) -> bool:
         """Add what is in memory and fits of a receiver's notifications; return False if that is nothing."""
-        share, events, blocks, size_bytes = push.share, self._events, self._blocks, self.size_bytes
-        ends, start = share.record.chunk_ends, push.sequence - share.first
-        places: Sequence[int] = (
-            range(ends[-1]) if share.places is None else memoryview(share.places).cast("I")
-        )
-        rows = []
-        for place in places[start : start + push.count_max]:
+        share, owner, total = push.share, push.receiver.owner, self._record.chunk_ends[-1]
+        start = push.sequence - share.first
+        places: Sequence[int] = range(total) if share.places is None else memoryview(share.places).cast("I")
+        places = places[start : start + push.count_max]
+        if self._all_rows is None and self.row_count >= WHOLE_RECORD_SHARE * total:
+            self._all_rows = self._load_record()
+        if self._all_rows and owner not in self._owners:
+            rows = list(map(self._all_rows.__getitem__, places))
+            self.size_bytes += ROW_SIZE_BYTES * len(rows)
+        else:
+            rows = self._look_up(places, push.receiver.takes_bulk)
+        if rows:
+            self.parts.append((push, rows))
+            self.row_count += len(rows)
+            self._owners.add(owner)
+        return bool(rows)
+
+    def _look_up(self, places: Sequence[int], shares_events: bool) -> list[Row]:
+        ends, events, blocks, rows = self._record.chunk_ends, self._events, self._blocks, []
+        for place in places:
             chunk = bisect_right(ends, place)
             if (block := blocks.get(chunk)) is None:
-                if (block := self._cache.get(share.record, chunk)) is None:
+                if (block := self._cache.get(self._record, chunk)) is None:
                     break
                 blocks[chunk] = block
             row = block.rows[place - ends[chunk]]  # counted from the end
             rows.append(row)
-            size_bytes += ROW_SIZE_BYTES + len(row.owner) + len("".join(row.ids))
-            if row.event_index not in events or not push.receiver.takes_bulk:
+            self.size_bytes += ROW_SIZE_BYTES + len(row.owner) + len("".join(row.ids))
+            if row.event_index not in events or not shares_events:
                 events[row.event_index] = text = block.events[row.event_index]
-                size_bytes += len(text)
-            if size_bytes >= PUSH_SIZE_BYTES_MAX:
+                self.size_bytes += len(text)
+            if self.size_bytes >= PUSH_SIZE_BYTES_MAX:
                 break
-        if rows:
-            self.parts.append((push, rows))
-            self.size_bytes = size_bytes
-        return bool(rows)
+        return rows
+
+    def _load_record(self) -> list[Row]:
+        if sum(self._record.chunk_sizes) > WHOLE_RECORD_BYTES_MAX:
+            return []
+        rows: list[Row] = []
+        events: dict[int, bytes] = {}
+        for chunk in range(len(self._record.chunk_ends)):
+            if (block := self._cache.get(self._record, chunk)) is None:
+                return []
+            rows += block.rows
+            events |= block.events
+        self._events = events
+        return rows
 
     def frames(self) -> list[Buffer]:
         """Encode it."""
@@ -72,8 +103,12 @@ class _Message:
         push, rows = self.parts[0]
         if push.receiver.takes_bulk:
             runs = [(push.receiver.name, push.sequence, rows) for push, rows in self.parts]
+            texts = self._events
+            if self._all_rows:
+                used = {row.event_index for _, rows in self.parts for row in rows}
+                texts = {index: texts[index] for index in used}  # the others are for other connections
             head = bulk_frames({"publisher": block.publisher, "batch_id": block.batch_id, "durable": True})
-            return [*head, encode_push(DurablePush(self._events, runs))]
+            return [*head, encode_push(DurablePush(texts, runs))]
         events = [
             {
                 "event_index": row.event_index,
@@ -151,7 +186,7 @@ class DurableSender:
             key = receiver.identity, push.share.record.number
             message = shared.get(key) if receiver.takes_bulk else None
             if message is None:
-                message = _Message(receiver.identity, self._cache)
+                message = _Message(receiver.identity, push.share.record, self._cache)
             counted_bytes = message.size_bytes if message.parts else -MESSAGE_SIZE_BYTES
             if not message.add(push):
                 self._read(push)
@@ -173,7 +208,7 @@ class DurableSender:
             for push, _ in message.parts:
                 push.receiver.is_blocked = True
             return
-        size_bytes, count = sum(map(len, frames)), sum([len(rows) for _, rows in message.parts])
+        size_bytes, count = sum(map(len, frames)), message.row_count
         for push, rows in message.parts:
             receiver = push.receiver
             self._outbox.pushed(push, len(rows))

@@ -10,6 +10,7 @@ from pubsub_cluster.client.notifications import notifications_from_bulk, notific
 from pubsub_cluster.coordinator.delivery.durable import sender
 from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import parse_message
+from pubsub_cluster.protocol.pushes import decode_durable_push
 from tests.coordinator.delivery.durable.test_receivers import Bench
 
 OWNERS = ("ann", "bob", "cy")
@@ -23,7 +24,7 @@ class BulkBench(Bench):
         super().__init__(data_dir)
 
     def _send(self, identity, frames):
-        message = parse_message(frames)
+        message, self.last_frame = parse_message(frames), frames[-1]
         if not super()._send(identity, frames):
             return False
         if message.op == "bulk":
@@ -91,6 +92,14 @@ def test_size_limits_and_a_full_connection_only_delay(bench, monkeypatch, limit)
     bench.until(lambda: bench.count() == 12)
     assert list(bench.received.values()) == [[(1, 10), (2, 11), (3, 12), (4, 13)]] * 3
     assert len(bench.pushes[b"c"]) > 2
+
+
+def test_a_push_has_no_event_that_is_only_for_others(bench):
+    for owner in OWNERS[:2]:
+        bench.connect(b"c", owner, window=1)
+    bench.publish("b1", 10, 11, owners=OWNERS)
+    bench.until(lambda: bench.count() == 2)
+    assert decode_durable_push(bench.last_frame).events == {0: b'{"price":10}'}
 
 
 def test_an_invalid_acknowledgement_does_not_stop_the_others(bench):
