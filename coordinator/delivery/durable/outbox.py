@@ -53,6 +53,8 @@ class Outbox:
     ----------
     dropped : Counter of str
         Notifications dropped so far by tenant, including those of deleted queues.
+    overflowing : set of Queue
+        Those that have dropped or refused something since the caller cleared it.
     """
 
     def __init__(self, bounds: OutboxQuotas) -> None:
@@ -60,6 +62,7 @@ class Outbox:
         self.queues = Queues()
         self.usage = Usage()
         self.dropped: Counter[str] = Counter()
+        self.overflowing: set[Queue] = set()
         self._records: OrderedDict[int, Record] = OrderedDict()  # the oldest first
         self._known: dict[tuple[str, str, int | None], set[tuple[int, int]]] = {}  # queues and digests
         self._next_record = self._next_queue = 1
@@ -331,6 +334,7 @@ class Outbox:
         before = queue.waiting_count
         self._advance(queue, head)
         self._count_dropped(queue, before - queue.waiting_count)
+        self.overflowing.add(queue)
 
     def _keep_within_bounds(self, queue: Queue) -> None:
         if queue.definition is None:

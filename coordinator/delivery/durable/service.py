@@ -11,7 +11,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from itertools import accumulate
+from itertools import accumulate, islice
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
@@ -39,7 +39,9 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue
 from pubsub_cluster.language.errors import BusyError, StoreError
+from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.system.log_setup import event
 
 OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
@@ -47,6 +49,7 @@ BUSY_RETRY_AFTER_S = 0.02
 SETTLE_S = 0.05
 UNBLOCK_S = 0.1
 SWEEP_S = 30.0
+LOG_S, LOGGED_QUEUES_MAX = 10.0, 5
 Done = Callable[[StoreError | None], None]
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -101,7 +104,7 @@ class DurableService:
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
         self._settling = self._shrinking = False
-        self._settled_at_s = self._unblocked_at_s = self._swept_at_s = 0.0
+        self._settled_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
     @property
     def wake_fd(self) -> int:
@@ -234,6 +237,7 @@ class DurableService:
                 except BusyError:
                     self.consumers.of(queue).refused += 1
                     self.refused[queue.tenant] += 1
+                    outbox.overflowing.add(queue)
                     raise
 
     # ---- the disk ------------------------------------------------------------------------------
@@ -311,6 +315,23 @@ class DurableService:
         if now_s - self._swept_at_s >= SWEEP_S:
             self._swept_at_s = now_s
             self.sender.sweep()
+        if self.outbox.overflowing and now_s >= self._log_due_s:
+            self._log_due_s = now_s + LOG_S
+            self._log_overflow()
+
+    def _log_overflow(self) -> None:
+        """Name the full queues; `Incidents` logs the counts."""
+        queues = self.outbox.overflowing
+        for queue in islice(queues, LOGGED_QUEUES_MAX):
+            what = (
+                f"receiver {queue.name!r} of {unqualified(queue.owner)!r}"
+                if queue.owner
+                else f"queue {queue.name}"
+            )
+            effect = "refuses publications" if queue.refuses else "drops its oldest notifications"
+            extra = event("queue_full", tenant=queue.tenant, queue=queue.name)
+            log.warning("the %s in the tenant %s is full and %s", what, queue.tenant, effect, extra=extra)
+        queues.clear()
 
     def _settle(self, is_final: bool = False) -> None:
         settled = self.outbox.settled(is_final)

@@ -117,7 +117,7 @@ def test_records_that_were_acknowledged_out_of_order_are_no_loss(tmp_path):
 
 
 @pytest.mark.parametrize("limit", [{"all_size_bytes_max": 20_000}, {"shares_max": 20}])
-def test_a_refusing_queue_leaves_room_for_others_and_loses_nothing(tmp_path, limit):
+def test_a_refusing_queue_leaves_room_for_others_and_loses_nothing(tmp_path, limit, caplog):
     event = "x" * 1_000
     with OutboxDriver(tmp_path, OutboxQuotas(**limit)) as outbox:
         outbox.create_queue("q", owners=("ann",))
@@ -128,8 +128,10 @@ def test_a_refusing_queue_leaves_room_for_others_and_loses_nothing(tmp_path, lim
             while kept < 100:
                 outbox.publish(f"a{kept}", [event])
                 kept += 1
+        outbox.until(lambda: "queue q in the tenant default is full and refuses" in caplog.text)
         for number in range(30):
             outbox.publish(f"c{number}", [event], ("cy",))
+        outbox.until(lambda: "queue dropping in the tenant default is full and drops" in caplog.text)
         assert outbox.publish("b", [event], ("bob",)) is None
         assert 10 < kept == len(drain(outbox)) and len(outbox.lease("other")) == 1
         assert outbox.status()["dropped"] + len(outbox.lease("dropping")) == 30 and outbox.status()["dropped"]
