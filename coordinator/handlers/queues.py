@@ -71,7 +71,10 @@ class QueueHandler:
             return None
         if op is Op.SETTLE:
             fields = read_fields(header, Settle, "receipts or options")
-            return Reply(consumers.settle(self._find(header, scope), fields, now_s))
+            counts = consumers.settle(queue := self._find(header, scope), fields, now_s)
+            if consumers.of(queue).take_found_empty():  # these owners may have more
+                self.feed.touch(queue)
+            return Reply(counts)
         action = header["action"]
         if action not in ACTIONS:
             raise ProtocolError("no such action for queues", seen=action, limit=list(ACTIONS))

@@ -40,6 +40,7 @@ WEBHOOKS = -3  # and for the one that sends webhooks
 WORKER_NICENESS = 5
 """Workers run below the single-threaded coordinator, which would otherwise get too little CPU for
 subscription changes when matching saturates all cores."""
+WEBHOOKS_NICENESS = 0  # time spent waiting for a CPU counts against its requests' timeouts
 TUNER_NICENESS = 7  # below the workers, but still progresses on a saturated machine
 
 
@@ -112,7 +113,7 @@ class Backend:
             try:
                 if is_worker and (cpu := self._cpus.claim(self._places[child])) is not None:
                     arguments += ["--cpu", str(cpu)]
-                niceness = TUNER_NICENESS if child is TUNER else WORKER_NICENESS
+                niceness = {TUNER: TUNER_NICENESS, WEBHOOKS: WEBHOOKS_NICENESS}.get(child, WORKER_NICENESS)
                 started = Child(_module(child), arguments, niceness, low_priority)
             except OSError as error:  # out of resources: retry later
                 log.error(

@@ -14,10 +14,11 @@ Lane: TypeAlias = list[Batch]
 """Requests to be sent one after another. All of an owner's notifications are in one lane."""
 
 
-def lanes_of(items: QueueItems, batch_max: int, is_digest: bool) -> list[Lane]:
+def lanes_of(items: QueueItems, batch_max: int, is_digest: bool, attempts_max: int) -> list[Lane]:
     """Arrange the items of one receive.
 
-    Outside digests, a batch holds notifications of one attempt, so that new ones do not join a retry.
+    Outside digests, a batch holds notifications of one attempt, so that new ones do not join a retry. A last
+    retry shares no batch with other owners, so that one bad notification makes no other a dead letter.
     """
     groups = items.by_owner().values()
     if is_digest:
@@ -29,7 +30,7 @@ def lanes_of(items: QueueItems, batch_max: int, is_digest: bool) -> list[Lane]:
     for group in groups:
         runs = [list(run) for _, run in groupby(group, attrgetter("attempt"))]
         lane = [run[first : first + batch_max] for run in runs for first in range(0, len(run), batch_max)]
-        if len(lane) == 1:
+        if len(lane) == 1 and group[0].attempt < max(attempts_max, 2):
             shared = unfilled.get(group[0].attempt)
             if shared is not None and len(shared) + len(group) <= batch_max:
                 shared += group

@@ -6,20 +6,28 @@ import asyncio
 import contextlib
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
-from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.errors import PubSubError, UnknownQueueError
 from pubsub_cluster.protocol.messages import Message, Op
 from pubsub_cluster.protocol.queues import RECEIPTS_MAX
 
 LEASE_S = 15.0  # how long a killed process delays what it held
-EXTEND_INTERVAL_S = 3.0
-WAIT_S = 1.5
+EXTEND_INTERVAL_S = 4.0
+REPORT_S_MAX = 1.0  # how long the report of new settings may take
 LINGER_S = 0.025  # how long an outcome waits for others to share its request
 log = logging.getLogger("pubsub_cluster.webhooks")
+Ask = Callable[[Op, Mapping[str, Any], bool], Awaitable[Message]]
+"""Sends a request; the flag says that the queue's last delivery has failed."""
+
+
+class Received(NamedTuple):
+    """Items whose JSON is still encoded, and when to ask again if there are none; None without a backlog."""
+
+    items: QueueItems
+    due_in_s: float | None
 
 
 class Outcome(NamedTuple):
@@ -36,8 +44,9 @@ ACK, RELEASE = Outcome("ack"), Outcome("release")
 class Consumer:
     """The leases held on one queue. `run` must be running while there are any."""
 
-    def __init__(self, session: Session, tenant: str, name: str) -> None:
-        self._session = session
+    def __init__(self, ask: Ask, tenant: str, name: str) -> None:
+        self.is_failing = False
+        self._ask_cluster = ask
         self._queue = {"tenant": tenant, "name": name}
         self._held: set[str] = set()
         self._outcomes: defaultdict[Outcome, list[str]] = defaultdict(list)
@@ -45,21 +54,15 @@ class Consumer:
         self._timer: asyncio.TimerHandle | None = None
         self._is_closed = False
 
-    async def receive(self, count_max: int, version: int) -> QueueItems | None:
-        """Lease notifications, waiting a moment for the first. Their JSON stays encoded.
-
-        Returns None if the queue's settings are no longer those of `version`.
-        """
-        reply = await self._ask(Op.RECEIVE, {"max": count_max, "wait_s": WAIT_S, "lease_s": LEASE_S})
-        if reply.header.get("version") != version:
-            await self._send(RELEASE._asdict(), reply.header["receipts"])
-            return None
-        self._held.update(reply.header["receipts"])
-        return items_of(reply, raw=True)
-
-    async def has_backlog(self) -> bool:
-        """Return whether anything is left, such as notifications that wait for a retry."""
-        return bool((await self._ask(Op.QUEUE, {"action": "get"})).header["result"]["backlog"])
+    async def receive(self, count_max: int, version: int) -> Received:
+        """Lease what is ready, unless the queue's settings are no longer those of `version`."""
+        reply = await self._ask(Op.RECEIVE, {"max": count_max, "lease_s": LEASE_S})
+        header = reply.header
+        if header.get("version") != version:
+            await self._send(RELEASE._asdict(), header["receipts"])
+            return Received(QueueItems(), REPORT_S_MAX)
+        self._held.update(header["receipts"])
+        return Received(items_of(reply, raw=True), 0.0 if header["more"] else header["due_in_s"])
 
     async def suspend(self, error: str) -> None:
         """Make the queue hand out nothing until it is resumed."""
@@ -115,4 +118,4 @@ class Consumer:
             log.warning("queue %r may repeat %d notifications: %s", self._queue["name"], len(receipts), error)
 
     async def _ask(self, op: Op, fields: Mapping[str, Any]) -> Message:
-        return await self._session.ask(op, {**self._queue, **fields})
+        return await self._ask_cluster(op, {**self._queue, **fields}, self.is_failing)

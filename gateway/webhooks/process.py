@@ -9,24 +9,27 @@ import gc
 import logging
 import resource
 import signal
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import msgspec
 
 from pubsub_cluster.client.aio import AsyncSession
 from pubsub_cluster.gateway.webhooks.sender import ERROR_PAUSE_S, Sender, WatchedQueue
 from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.messages import Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.process import leave, tie_to_parent
+from pubsub_cluster.system.process import DEFAULT_SLICE_US, leave, set_time_slice, tie_to_parent
 
 REQUEST_TIMEOUT_S = 30.0
+REQUESTS_IN_FLIGHT_MAX = 32  # each open one adds to the session's work per message
 STOP_S_MAX = 2.0
 LOOKUP_THREADS_MAX = 4_096  # started on demand; a target uses one at a time, so a slow one delays no other
+GC_THRESHOLD = 20_000  # above what one receive allocates
 STUCK_CPU_S = 60.0  # the watchdog sees a frozen process, but not one that spins
 log = logging.getLogger("pubsub_cluster.webhooks")
 
@@ -37,6 +40,8 @@ class Senders:
     def __init__(self, data_dir: Path, policy: AddressPolicy) -> None:
         self._session = AsyncSession(client_endpoint(data_dir), REQUEST_TIMEOUT_S)
         self._policy = policy
+        self._turns = asyncio.Semaphore(REQUESTS_IN_FLIGHT_MAX)
+        self._failing_turns = asyncio.Semaphore(REQUESTS_IN_FLIGHT_MAX // 4)  # others do not wait behind them
         self._senders: dict[tuple[str, str], Sender] = {}
 
     async def run(self) -> None:
@@ -74,8 +79,12 @@ class Senders:
                 return
             self._senders.pop(key).stop()
         if queue.webhook is not None and not queue.suspended:
-            self._senders[key] = Sender(self._session, queue, self._policy, self._senders.__len__)
+            self._senders[key] = Sender(self._ask, queue, self._policy)
             tasks.create_task(self._send(key, self._senders[key]))
+
+    async def _ask(self, op: Op, fields: Mapping[str, Any], is_failing: bool) -> Message:
+        async with self._failing_turns if is_failing else self._turns:
+            return await self._session.ask(op, fields)
 
     async def _send(self, key: tuple[str, str], sender: Sender) -> None:
         await sender.run()
@@ -91,11 +100,13 @@ def main() -> NoReturn:
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args()
     tie_to_parent(options.parent)
+    set_time_slice(DEFAULT_SLICE_US)  # the coordinator's is short
     configure_logging("webhooks")
     logging.getLogger("aiohttp").setLevel(logging.CRITICAL)  # its messages may quote URLs and responses
     _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
     # Not uvloop, whose name lookups share four threads; not `asyncio.run`, which waits for lookups to end.
     senders = Senders(options.data, AddressPolicy(options.allow))
     asyncio.new_event_loop().run_until_complete(senders.run())

@@ -10,8 +10,9 @@ DELAYS_S = (5, 30, 120, 300, 900, 1_800, 3_600, 7_200, 14_400, 18_000, 18_000, 2
 """After each failed attempt; the last one repeats. They add up to just under a day."""
 JITTER = 0.2
 RETRY_AFTER_S_MAX = 3_600.0
-FAILURES_BEFORE_PAUSE = 16
+FAILURES_BEFORE_PAUSE = 8
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 30.0
+UNAVAILABLE = (None, 429, 502, 503, 504)  # None: no response
 
 
 def retry_delay_s(attempt: int) -> float:
@@ -37,6 +38,13 @@ class Breaker:
     """Pauses a target that fails again and again, or that asks for a pause.
 
     Retry delays apply per owner, so they alone would not protect a target with many owners.
+
+    Attributes
+    ----------
+    paused_until_s : float
+    is_probing : bool
+        The target seems to be down, so one request at a time is enough. Other failures may be caused by
+        single notifications, and those should be got through quickly.
     """
 
     def __init__(self) -> None:
@@ -45,14 +53,16 @@ class Breaker:
 
     def reset(self) -> None:
         """Forget the failures. A pause that has begun still applies."""
-        self._failure_count, self._pause_s = 0, PAUSE_S_MIN
+        self._failure_count, self._pause_s, self.is_probing = 0, PAUSE_S_MIN, False
 
-    def failed(self, now_s: float, asked_s: float = 0.0) -> None:
+    def failed(self, now_s: float, status: int | None, asked_s: float = 0.0) -> None:
         """Count a failed request; `asked_s` is its ``Retry-After``."""
         self._failure_count += 1
-        if self._failure_count >= FAILURES_BEFORE_PAUSE and now_s >= self.paused_until_s:
-            self.paused_until_s = now_s + _with_jitter(self._pause_s)
-            self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
+        if self._failure_count >= FAILURES_BEFORE_PAUSE:
+            self.is_probing = status in UNAVAILABLE
+            if now_s >= self.paused_until_s:
+                self.paused_until_s = now_s + _with_jitter(self._pause_s)
+                self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
         self.paused_until_s = max(self.paused_until_s, now_s + asked_s)
 
 

@@ -8,18 +8,16 @@ import logging
 import math
 import time
 from collections import deque
-from collections.abc import Callable
 from itertools import chain
 
 import msgspec
 
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
-from pubsub_cluster.client.session import Session
 from pubsub_cluster.gateway.webhooks.batching import Batch, Lane, lanes_of
-from pubsub_cluster.gateway.webhooks.consumer import ACK, RELEASE, WAIT_S, Consumer, Outcome
-from pubsub_cluster.gateway.webhooks.retries import Breaker, retry_delay_s
+from pubsub_cluster.gateway.webhooks.consumer import ACK, RELEASE, Ask, Consumer, Outcome
+from pubsub_cluster.gateway.webhooks.retries import PAUSE_S_MIN, Breaker, retry_delay_s
 from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
-from pubsub_cluster.gateway.webhooks.target import Failure, Target
+from pubsub_cluster.gateway.webhooks.target import KEEP_ALIVE_S, Failure, Target
 from pubsub_cluster.language.errors import PubSubError, UnknownQueueError
 from pubsub_cluster.protocol.queues import RECEIVE_MAX, Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
@@ -29,7 +27,6 @@ GONE = 410
 PREFETCH_S = 0.2  # a receive asks for about what the target has taken in this time
 TURN_S = 5.0  # after this long, an owner's remaining notifications go back behind those of others
 ERROR_PAUSE_S = 1.0
-IDLE_RECEIVES_PER_S = 100  # of all queues that only wait; with many, a retry or a digest comes later
 log = logging.getLogger("pubsub_cluster.webhooks")
 
 
@@ -43,6 +40,7 @@ class WatchedQueue(msgspec.Struct, frozen=True):
     version: int = 0
     secrets: tuple[str, ...] = ()
     previous_until: float = 0.0
+    attempts_max: int = 1
     digest_s: float = 0.0
     suspended: str | None = None
 
@@ -55,15 +53,12 @@ class WatchedQueue(msgspec.Struct, frozen=True):
 class Sender:
     """Serves one queue with one webhook, until it is empty or `stop` is called."""
 
-    def __init__(
-        self, session: Session, queue: WatchedQueue, policy: AddressPolicy, sender_count: Callable[[], int]
-    ) -> None:
+    def __init__(self, ask: Ask, queue: WatchedQueue, policy: AddressPolicy) -> None:
         assert queue.webhook is not None
         self._queue, self._webhook = queue, queue.webhook
-        self._sender_count = sender_count
         self._is_stopped = False
-        self._news = asyncio.Event()  # the cluster has reported the queue since the last receive began
-        self._consumer = Consumer(session, queue.tenant, queue.name)
+        self._news = asyncio.Event()  # since the last receive began, something may have become ready
+        self._consumer = Consumer(ask, queue.tenant, queue.name)
         self._target = Target(queue.webhook, policy)
         self._signer = Signer(queue.secrets, queue.previous_until)
         self._breaker = Breaker()
@@ -72,7 +67,7 @@ class Sender:
         self._poster_count = 0
         self._room = asyncio.Event()
         self._recent_count, self._counted_s = 0.0, time.monotonic()
-        self._is_failing = False
+        self._has_logged = False
 
     def update(self, queue: WatchedQueue) -> bool:
         """Take a new report of the queue; return False if this sender cannot go on with it."""
@@ -108,52 +103,47 @@ class Sender:
         """Wait until more notifications are needed; return False once stopped."""
         while not self._is_stopped:
             pause_s = self._breaker.paused_until_s - time.monotonic()
-            if pause_s <= 0 and len(self._waiting) <= self._refill_at:
+            is_full = self._poster_count if self._breaker.is_probing else len(self._waiting) > self._refill_at
+            if pause_s <= 0 and not is_full:
                 return True
             self._room.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s if pause_s > 0 else None):
-                    await self._room.wait()
+            await _wait(self._room, pause_s if pause_s > 0 else None)
         return False
 
     async def _receive(self) -> None:
-        was_idle = not self._poster_count
+        """Take notifications, or wait until there may be some."""
         self._news.clear()
         try:
-            items = await self._consumer.receive(self._prefetch_count(), self._queue.version)
-            if items is None:
-                await self._wait_for_news(ERROR_PAUSE_S)
-            elif items:
-                self._take(items)
-            elif was_idle:
-                await self._rest()
+            items, due_in_s = await self._consumer.receive(self._prefetch_count(), self._queue.version)
         except UnknownQueueError:
             self.stop()
         except PubSubError as error:
             log.warning("cannot receive from queue %r: %s", self._queue.name, error)
-            await self._wait_for_news(ERROR_PAUSE_S)
+            await _wait(self._news, ERROR_PAUSE_S)
+        else:
+            if items:
+                self._take(items)
+            else:
+                await self._rest(due_in_s)
 
     def _take(self, items: QueueItems) -> None:
-        lanes = lanes_of(items, self._webhook.batch_max, self._queue.digest_s > 0)
+        lanes = lanes_of(items, self._webhook.batch_max, self._queue.digest_s > 0, self._queue.attempts_max)
         self._waiting += lanes
         self._refill_at = len(lanes) // 2
         if not self._may_post():
             self._release_waiting()
 
-    async def _rest(self) -> None:
-        """Stop if the queue is empty. Otherwise all of it waits for a retry or a digest."""
-        self._breaker.reset()
-        if await self._consumer.has_backlog():
-            await self._wait_for_news(self._sender_count() / IDLE_RECEIVES_PER_S - WAIT_S)
-        elif not self._news.is_set():
+    async def _rest(self, due_in_s: float | None) -> None:
+        was_idle, started_s = not self._poster_count, time.monotonic()
+        await _wait(self._news, KEEP_ALIVE_S if due_in_s is None else due_in_s)
+        if due_in_s is None and not self._news.is_set():
             self.stop()
-
-    async def _wait_for_news(self, wait_s: float) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(wait_s):
-                await self._news.wait()
+        elif was_idle and time.monotonic() - started_s >= PAUSE_S_MIN:
+            self._breaker.reset()  # the retry delays protect the target well enough
 
     def _prefetch_count(self) -> int:
+        if self._breaker.is_probing:
+            return self._webhook.batch_max
         now_s = time.monotonic()
         self._recent_count *= math.exp((self._counted_s - now_s) / PREFETCH_S)
         self._counted_s = now_s
@@ -170,6 +160,7 @@ class Sender:
                 self._room.set()
             await self._post_lane(lane)
         self._poster_count -= 1
+        self._room.set()
         self._consumer.flush()  # the queue may be holding more for these owners
 
     async def _post_lane(self, lane: Lane) -> None:
@@ -203,19 +194,21 @@ class Sender:
 
     def _succeeded(self, batch: Batch) -> None:
         self._consumer.settle(batch, ACK)
+        self._consumer.is_failing = False
         self._recent_count += len(batch)
         self._breaker.reset()
 
     async def _failed(self, batch: Batch, failure: Failure) -> None:
-        if not self._is_failing:  # once per sender; the queue shows the latest error
-            self._is_failing = True
+        self._consumer.is_failing = True
+        if not self._has_logged:  # once per sender; the queue shows the latest error
+            self._has_logged = True
             extra = event("webhook_failed", tenant=self._queue.tenant, queue=self._queue.name)
             log.warning("the webhook of queue %r failed: %s", self._queue.name, failure.reason, extra=extra)
         # Once stopped, the failure may be that of a URL that has been replaced.
         if self._is_stopped or (failure.status == GONE and await self._suspend(failure.reason)):
             self._consumer.settle(batch, RELEASE)
             return
-        self._breaker.failed(time.monotonic(), failure.retry_after_s)
+        self._breaker.failed(time.monotonic(), failure.status, failure.retry_after_s)
         delay_s = max(retry_delay_s(batch[0].attempt), failure.retry_after_s)
         self._consumer.settle(batch, Outcome("nack", delay_s, failure.reason))
 
@@ -229,6 +222,12 @@ class Sender:
         if self._queue.version == version:  # otherwise it may already have been resumed
             self.stop()
         return True
+
+
+async def _wait(signal: asyncio.Event, timeout_s: float | None) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await signal.wait()
 
 
 def _public(item: QueueItem) -> QueueItem:

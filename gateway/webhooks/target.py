@@ -21,7 +21,6 @@ RESPONSE_BYTES_MAX = 64 << 10
 KEEP_ALIVE_S = 4.0  # many servers close an idle connection after 5 s
 DEFAULT_HEADERS = {"content-type": "application/json", "user-agent": "pubsub-cluster"}
 NOT_ALLOWED = "the host's address is not public and not in `webhook_allow`"
-_REQUEST_ERRORS = (aiohttp.ClientError, OSError, ValueError)
 
 
 class Failure(NamedTuple):
@@ -59,7 +58,7 @@ class Target:
         try:
             self._url = self._url or URL(self._webhook.url)
             response = await self._session.post(self._url, data=body, headers=headers, allow_redirects=False)
-        except _REQUEST_ERRORS as error:
+        except Exception as error:  # no response may end the process, which serves all tenants
             return Failure(self._reason(error))
         try:
             if not response.content.is_eof():

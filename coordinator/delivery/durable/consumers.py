@@ -20,7 +20,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.errors import BusyError, CallerError, PubSubError, StoreError
 from pubsub_cluster.protocol.blocks import Block, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
-from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, DeadLetters, Receive, Settle
+from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle
 
 INDEXED_PER_TURN = 20_000
 INDEXING_S_MAX = 0.4  # beyond `wait_s`; then the consumer is told to ask again
@@ -71,7 +71,7 @@ class Consumed:
     delivered: int = 0
     refused: int = 0
     last_error: dict[str, Any] | None = None
-    was_found_empty: bool = False  # by the last `receive`, and nothing has been queued since
+    was_found_empty: bool = False  # by the last `receive`
 
     def consumer_count(self, now_s: float) -> int:
         """Return how many connections have asked for notifications recently."""
@@ -87,6 +87,11 @@ class Consumed:
             "acknowledged": self.acknowledged.total,
             "failed": self.leases.failed_count,
         }
+
+    def take_found_empty(self) -> bool:
+        """Return, once, whether the last ``receive`` got nothing: a webhook's sender then waits for news."""
+        was_found_empty, self.was_found_empty = self.was_found_empty, False
+        return was_found_empty
 
     def failed(self, message: str) -> None:
         """Remember why a delivery failed."""
@@ -321,8 +326,8 @@ class Consumers:
             prefix = f"{definition.token}-{gathering.lease:x}-"
             others["receipts"] = [f"{prefix}{sequence}" for sequence in sequences]
             others |= {"digests": definition.settings.digest_s > 0, "more": more}
-            if definition.settings.webhook is not None:  # its sender may not have seen the latest change
-                others["version"] = gathering.consumed.leases.queue.version
+            if definition.settings.webhook is not None:
+                others |= _for_webhook_sender(gathering.consumed.leases)
         reply = Reply(fields | others, [encode_blocks(gathering.blocks)])
         return self._offer(gathering.identity, reply.frames(gathering.request))
 
@@ -348,6 +353,15 @@ class Consumers:
             return self._send(identity, frames)
         except ConnectionError:
             return False
+
+
+def _for_webhook_sender(leases: Leases) -> dict[str, Any]:
+    """Return what lets it notice newer settings, and sleep until something is due."""
+    queue, due_in_s = leases.queue, min(max(leases.next_due_s() - time.monotonic(), 0.0), WAIT_S_MAX)
+    return {
+        "version": queue.version,
+        "due_in_s": due_in_s if queue.waiting_count > queue.dead_count else None,
+    }
 
 
 def _lacks_digest_parts(leases: Leases, waiter: Waiter) -> bool:

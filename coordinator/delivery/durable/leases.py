@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+import math
 import secrets
 from array import array
 from collections import deque
@@ -181,6 +182,10 @@ class Leases:
         held = self._held
         while held and held[0][0] <= now_s and self.ready_count < count:
             self._schedule(heapq.heappop(held)[2], now_s)
+
+    def next_due_s(self) -> float:
+        """Return a time before which no delay or lease ends."""
+        return min((heap[0][0] for heap in (self._held, self._deadlines) if heap), default=math.inf)
 
     def end_delays(self, now_s: float) -> None:
         """End all retry delays, and apply the current `digest_s`."""

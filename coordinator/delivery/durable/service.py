@@ -276,8 +276,7 @@ class DurableService:
                 consumed = self.consumers.of(queue)
                 consumed.queued.add(count, now_s)
                 self.consumers.wake(queue)
-                if queue.waiting_count - queue.dead_count <= count or consumed.was_found_empty:
-                    consumed.was_found_empty = False
+                if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
                     self.on_backlog(queue)
         else:
             self.outbox.failed(number)

@@ -31,7 +31,7 @@ class WebhookFeed:
         return bool(self._webhooks)
 
     def touch(self, queue: Queue) -> None:
-        """Note that a queue was changed or deleted, or has got a backlog."""
+        """Note that a queue was changed or deleted, or may have something to hand out again."""
         key = queue.tenant, queue.name
         if queue in self._queues and _has_webhook(queue):
             self._webhooks.add(key)
@@ -80,6 +80,7 @@ class WebhookFeed:
             "webhook": msgspec.to_builtins(found.settings.webhook),
             "secrets": [found.secret, *previous],
             "previous_until": found.previous_until,
+            "attempts_max": found.settings.attempts_max,
             "digest_s": found.settings.digest_s,
             "suspended": found.suspended,
         }

@@ -157,6 +157,7 @@ def test_a_hanging_target_is_bounded_and_holds_up_no_other(client, server):
         assert hanging.requests.empty()
         client.queue_put("hanging", webhook={"url": server.url})
         assert len(server.take(6)) == 6  # what was not in flight goes to the new URL
+        assert client.queue_get("hanging")["failed"] == 0  # before any lease has expired
 
 
 def test_a_forbidden_address_is_refused_at_once(client):

@@ -1,18 +1,21 @@
-"""Signatures, retry delays and batching."""
+"""Signatures, retry delays, batching and leases."""
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import time
+from types import SimpleNamespace
 
 import pytest
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
-from pubsub_cluster.gateway.webhooks import retries
+from pubsub_cluster.gateway.webhooks import consumer, retries
 from pubsub_cluster.gateway.webhooks.batching import lanes_of
 from pubsub_cluster.gateway.webhooks.retries import Breaker, retry_after_s, retry_delay_s
 from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
+from pubsub_cluster.protocol.blocks import encode_blocks
 from pubsub_cluster.protocol.queues import WEBHOOK_ATTEMPTS_DEFAULT
 
 
@@ -63,17 +66,20 @@ def test_retry_after(header, wait_s):
 def test_pauses_grow_until_a_request_succeeds():
     breaker, now_s = Breaker(), 0.0
     for _ in range(retries.FAILURES_BEFORE_PAUSE - 1):
-        breaker.failed(now_s)
+        breaker.failed(now_s, None)
     assert breaker.paused_until_s == 0
     for pause_s in (1, 2, 4, 8, 16, 30, 30):
         for _ in range(8):  # concurrent requests fail together
-            breaker.failed(now_s)
+            breaker.failed(now_s, None)
         assert 0.8 * pause_s <= breaker.paused_until_s - now_s <= pause_s
         now_s = breaker.paused_until_s
+    assert breaker.is_probing
+    breaker.failed(now_s - 1, 400)
+    assert not breaker.is_probing
     breaker.reset()
-    breaker.failed(now_s)
+    breaker.failed(now_s, None)
     assert breaker.paused_until_s == now_s
-    breaker.failed(now_s, 600)
+    breaker.failed(now_s, 429, 600)
     assert breaker.paused_until_s == now_s + 600
 
 
@@ -90,5 +96,34 @@ def test_each_owner_stays_in_one_lane(batch_max, is_digest, expected):
         QueueItem(owner.lower(), (), (), None, 0, 2 if owner.isupper() else 1, sequence, "", "", 0)
         for sequence, owner in enumerate("abacaDdEf")  # capitals are retries
     )
-    lanes = lanes_of(items, batch_max, is_digest)
+    lanes = lanes_of(items, batch_max, is_digest, attempts_max=3)
     assert [[[item.sequence for item in batch] for batch in lane] for lane in lanes] == expected
+
+
+@pytest.mark.parametrize(("attempt", "attempts_max", "lane_count"), [(1, 1, 1), (2, 3, 1), (3, 3, 2)])
+def test_last_retries_are_sent_alone(attempt, attempts_max, lane_count):
+    items = QueueItems(QueueItem(owner, (), (), None, 0, attempt, 0, "", "", 0) for owner in "ab")
+    assert len(lanes_of(items, 10, False, attempts_max)) == lane_count
+
+
+def test_leases_are_extended_unless_they_were_taken_with_outdated_settings(monkeypatch):
+    monkeypatch.setattr(consumer, "EXTEND_INTERVAL_S", 0.0)
+    receipts, settled = ["held", "outdated"], []
+
+    async def ask(op, fields, is_failing):
+        if op == "settle":
+            settled.append((fields["action"], *fields["receipts"]))
+            if fields["action"] == "extend":
+                leases.close()
+        header = {"version": 2, "more": False, "due_in_s": 0, "sequences": [], "attempts": []}
+        header["receipts"] = [receipts.pop()] if op == "receive" else []
+        return SimpleNamespace(header=header, buffers=[encode_blocks([])])
+
+    async def run():
+        await leases.receive(1, version=1)
+        await leases.receive(1, version=2)
+        await leases.run()
+
+    leases = consumer.Consumer(ask, "default", "q")
+    asyncio.run(run())
+    assert settled == [("release", "outdated"), ("extend", "held"), ("release", "held")]
