@@ -215,6 +215,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "9 modes, 1/8 as wide, 100 groups, by cost: messages, of unicast's": "narrow: messages, %",
         },
     ),
+    "webhooks": Table(
+        "webhooks",
+        _modules("webhooks --keep"),
+        {
+            "bare loop": "a bare aiohttp loop, requests/s",
+            "webhook": "one webhook queue, requests/s",
+            "webhook / bare loop": "webhook / bare loop, %",
+            "beside 100 dead targets / alone": "beside 100 dead targets / alone, %",
+        },
+    ),
     "fan-out": Table(
         "fan_out",
         _modules("fan_out --keep"),

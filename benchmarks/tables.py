@@ -62,7 +62,9 @@ class Table:
 
     def __call__(self) -> str:
         """Return the table and its provenance; a figure that the CSV lacks is an error."""
-        lines = [line for line in read(self.csv) if line["figure"] in self.labels]
+        if not (recorded := read(self.csv)):
+            return NOT_MEASURED
+        lines = [line for line in recorded if line["figure"] in self.labels]
         if missing := self.labels.keys() - {line["figure"] for line in lines}:
             raise LookupError(f"{self.csv}.csv lacks the figures {sorted(missing)}")
         runs: dict[str, dict[str, str]] = {}
