@@ -197,6 +197,9 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
         _have_layout_built(client)
         with listening(str(cluster.data_dir), owners) as heard:
             forming = _wait_for_groups(client, len(owners))
+            # The threshold for one process per owner; these few processes would get bulk pushes.
+            threshold = float(client.tune_show()["delivery"]["threshold"])
+            client.tune_set("multicast_threshold", threshold)
             before = client.status()["multicast"]
             for first in range(0, len(interested), BATCH_EVENTS):
                 last = min(first + BATCH_EVENTS, len(interested))
@@ -213,7 +216,7 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
                 spent["records"],
                 spent["receipts"],
                 spent["wasted_receipts"],
-                float(client.tune_show()["delivery"]["threshold"]),
+                threshold,
                 int(forming["groups"]),
                 dict(forming["grid"]),
             )
