@@ -27,6 +27,7 @@ from yarl import URL
 from pubsub_cluster.benchmarks.record import Figure, range_of, rounded, write
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.gateway.webhooks.retries import FAILURES_BEFORE_PAUSE
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.system.log_setup import log_settings
 from pubsub_cluster.system.process import die_with
@@ -35,7 +36,7 @@ OWNERS = 1_000
 EVENT = {"kind": "live", "text": "x" * 200}
 CONCURRENCY = Webhook("").concurrency
 DEAD_TIMEOUT_S = 2.0  # so that requests time out during a measurement
-DEAD_LEAD_S = 4.0  # each has failed before the measurement begins
+DEAD_LEAD_S = 4.0  # from the first pause of the last one to the measurement
 WAIT_S_MAX = 120.0
 _LENGTH = re.compile(rb"content-length: (\d+)", re.IGNORECASE)
 _ID = re.compile(rb"webhook-id: (\S+)")
@@ -101,10 +102,13 @@ def dead_targets(client: Client, count: int) -> Iterator[None]:
             client.queue_put(f"dead-{number}", owner_prefix="dead", webhook=webhook)
             stack.callback(client.queue_delete, f"dead-{number}")
         client.publish([{"kind": "dead"}], answer="counts")
+        deadline_s = time.monotonic() + WAIT_S_MAX
+        while sum(one["failed"] >= FAILURES_BEFORE_PAUSE for one in client.queue_list()) < count:
+            if time.monotonic() > deadline_s:
+                raise TimeoutError("a dead target was not tried")
+            time.sleep(0.5)
         time.sleep(DEAD_LEAD_S)
         yield
-        if not all(client.queue_get(f"dead-{number}")["last_error"] for number in range(count)):
-            raise AssertionError("a dead target was not tried")
 
 
 def measure(count: int, dead_count: int, rounds: int) -> list[tuple[float, float, float]]:
@@ -176,7 +180,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--notifications", type=int, default=10_000, help=f"a multiple of {OWNERS}")
     parser.add_argument("--dead", type=int, default=100)
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--keep", action="store_true", help="write benchmarks/results/webhooks.csv")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
