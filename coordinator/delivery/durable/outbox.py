@@ -117,6 +117,8 @@ class Outbox:
         self._known, self._next_queue = known, last_queue + 1
         for row, _ in queues:
             self._count_missing(self.queues[row.number], row)
+        # Headers still list the chunks that were deleted, which must not count against the limits.
+        self.settle_again(Settled([], [], [], [one for own in self._thinned for one in self._trim(own)]))
         self._keep_all_within_bounds()
 
     def _take_over(self, record: Record, stored: StoredShare, progress: Progress | None) -> None:
@@ -453,4 +455,9 @@ class Outbox:
         for at in unneeded:
             self.usage.size_bytes -= record.chunk_sizes[at]
             record.chunk_sizes[at] = 0
+        size_bytes = sum(record.chunk_sizes)
+        for number, share in record.shares.items():
+            if (queue := self.queues[number]).definition is not None and share.size_bytes > size_bytes:
+                self.usage.add(queue, size_bytes - share.size_bytes, 0)
+                share.size_bytes = size_bytes
         return [(record.number, at) for at in unneeded]

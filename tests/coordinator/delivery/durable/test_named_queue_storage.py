@@ -171,3 +171,21 @@ def test_format_2_is_migrated(tmp_path):
     with OutboxDriver(tmp_path) as outbox:
         assert [outbox.receive(owner) for owner in OWNERS] == [[(4, "b", 60)], [(1, "b", 60)]]
         assert (outbox.status()["dropped"], outbox.status()["damaged_records"]) == (0, 0)
+
+
+@pytest.mark.parametrize("on_full", ["drop_oldest", "refuse"])
+def test_deleted_chunks_count_against_no_limit_before_or_after_a_restart(tmp_path, on_full):
+    quotas = OutboxQuotas(all_size_bytes_max=100_000)
+    with OutboxDriver(tmp_path, quotas) as outbox:
+        outbox.create_queue("q", owners=OWNERS, attempts_max=1, on_full=on_full)
+        for batch in range(20):
+            outbox.publish(f"b{batch}", ["x" * 1_000] * 20)
+            first, *rest = outbox.lease("q")
+            outbox.settle("q", "nack", [first])
+            outbox.settle("q", "ack", rest)
+            outbox.until(lambda: not outbox.service._settling)
+        before = outbox.status("default")
+    assert before["size_bytes"] < 25_000
+    with OutboxDriver(tmp_path, quotas) as outbox:
+        assert outbox.status("default") == before
+        assert outbox.service.outbox.queues.named("default", "q").dead_count == 20
