@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -22,6 +22,8 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 RECORD_SIZE_BYTES_MAX = 64 << 20
 CHUNK_SIZE_BYTES = 8 << 10  # what reading one notification costs, and what a dead letter keeps on the disk
 MATCH_SIZE_BYTES = 32
+# An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
+SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
 _UNKNOWN, _NO_QUEUE = -1, 0
 _MIX = np.uint64(0x9E3779B97F4A7C15)
 RuleTexts = Callable[[CatalogueReader, I4], Sequence[tuple[bytes | None, bytes | None]]]
@@ -109,11 +111,9 @@ class QueueIntake:
         names = owner_names(catalogue, owner[chosen[first]], skip_bytes)
         built = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
         origin = unqualified(matched.publisher), matched.batch_id, matched.matched_at
-        cuts = [*_starts((np.cumsum(totals) - totals) // CHUNK_SIZE_BYTES).tolist(), len(texts)]
-        bounds = [*starts.tolist(), len(event)]
         blocks = [
-            Block(*origin, dict(zip(indices[a:b], texts[a:b], strict=True)), built[bounds[a] : bounds[b]])
-            for a, b in pairwise(cuts)
+            Block(*origin, dict(zip(indices[events], texts[events], strict=True)), built[own])
+            for events, own in _chunks(starts, counts, event_bytes, totals)
         ]
         self._include(blocks, shares, catalogue, rows)
         return Routed(blocks, shares)
@@ -190,6 +190,19 @@ class QueueIntake:
         for share, definition in zip(shares, definitions, strict=True):
             if definition is not None and definition.settings.include:
                 share.size_bytes += size_bytes * share.count // row_count
+
+
+def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tuple[slice, slice]]:
+    """Yield the events and rows of each chunk, given each event's first row, row count and sizes."""
+    cuts = [*_starts((np.cumsum(totals) - totals) // CHUNK_SIZE_BYTES).tolist(), len(starts)]
+    bounds = [*starts.tolist(), int(starts[-1] + counts[-1])]
+    for first, stop in pairwise(cuts):
+        last, start, end = stop - 1, bounds[first], bounds[stop]  # a large event ends its chunk
+        step = max(SPLIT_ROWS, SPLIT_SIZE_RATIO * int(event_bytes[last]) // MATCH_SIZE_BYTES)
+        for cut in range(bounds[last] + step, end, step):
+            yield slice(first, stop), slice(start, cut)
+            first, start = last, cut
+        yield slice(first, stop), slice(start, end)
 
 
 def _mixed(values: np.ndarray) -> np.ndarray:

@@ -57,6 +57,7 @@ def add(queues, tenant, **settings):
 @pytest.mark.parametrize("seed", range(20))
 def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
     monkeypatch.setattr(intake, "CHUNK_SIZE_BYTES", 300)
+    monkeypatch.setattr(intake, "SPLIT_ROWS", 2 if seed % 2 else 100)
     draw, queues, takes = random.Random(seed), Queues(), {}
     tenant = draw.choice(["default", "acme"])
     catalogue = Catalogue(tenant)
@@ -98,3 +99,14 @@ def test_a_retry_with_other_matches_has_another_digest():
     batches = [events for events in itertools.product(subsets, repeat=2) if any(events)]
     digests = {router.route(catalogue.matched("default", events)).shares[0].digest for events in batches}
     assert len(digests) == len(batches)
+
+
+@pytest.mark.parametrize(("event_bytes", "row_counts"), [(10, [1_025, 1_024, 952, 1]), (4_000, [2_001, 1_000, 1])])
+def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_bytes, row_counts):
+    monkeypatch.setitem(globals(), "NAMES", [f"o{number}" for number in range(3_000)])
+    add(queues := Queues(), "default")
+    matched = Catalogue("default", 3_000).matched("default", [[0], range(3_000), [1]])
+    matched = matched._replace(events_json=lambda at: [b"1" * event_bytes for _ in at])
+    blocks, _ = QueueIntake(queues, lambda *_: []).route(matched)
+    assert [len(block.rows) for block in blocks] == row_counts
+    assert all(block.events.keys() == {row.event_index for row in block.rows} for block in blocks)
