@@ -378,7 +378,7 @@ class Leases:
 
 
 class _Sizes:
-    """The total size of some chunks, each counted once."""
+    """The total size of some chunks, each counted once. The first is free: it is read whatever its size."""
 
     def __init__(self) -> None:
         self._seen: set[tuple[int, int]] = set()
@@ -389,8 +389,8 @@ class _Sizes:
         key = share.first, chunk
         if key in self._seen:
             return False
+        self.total += share.record.chunk_sizes[chunk] if self._seen else 0
         self._seen.add(key)
-        self.total += share.record.chunk_sizes[chunk]
         return True
 
 

@@ -189,3 +189,13 @@ def test_deleted_chunks_count_against_no_limit_before_or_after_a_restart(tmp_pat
     with OutboxDriver(tmp_path, quotas) as outbox:
         assert outbox.status("default") == before
         assert outbox.service.outbox.queues.named("default", "q").dead_count == 20
+
+
+def test_a_chunk_above_the_size_limit_of_a_lease_is_handed_out_together(tmp_path, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.coordinator.delivery.durable.leases.LEASE_SIZE_BYTES_MAX", 1)
+    fill(tmp_path)
+    with OutboxDriver(tmp_path) as outbox:
+        outbox.create_queue("wide", owners=tuple("abcde"))
+        outbox.publish("wide", [0], tuple("abcde"))
+        assert len(outbox.lease("wide")) == 5
+        assert len(outbox.lease("q")) == 2, "a further chunk ends the lease"
