@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -172,7 +173,8 @@ def plain_event(value: Any) -> Any:
     """Return a pushed event with its tagged infinities, ``{"$float": "inf"}``, as floats."""
     if isinstance(value, dict):
         if value.keys() == {"$float"} and isinstance(value["$float"], str):
-            return float(value["$float"])
+            with contextlib.suppress(ValueError):  # otherwise it is the publisher's own object
+                return float(value["$float"])
         return {name: plain_event(item) for name, item in value.items()}
     if isinstance(value, list):
         return [plain_event(item) for item in value]

@@ -257,3 +257,10 @@ def test_settings_progress_and_dead_letters_survive_a_restart(tmp_data_dir):
         ]
         found = client.queue_get("q")
         assert (found["attempts_max"], found["backlog"], found["dropped"]) == (1, 2, 0)
+
+
+def test_an_event_that_resembles_a_tagged_number_is_received_as_published(client):
+    client.queue_put("q")
+    event = {"to": "ann", "limit": math.inf, "note": {"$float": "many"}}
+    client.publish(event)
+    assert [item.event for item in client.queue_receive("q")] == [event]
