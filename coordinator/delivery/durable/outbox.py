@@ -375,9 +375,10 @@ class Outbox:
         start = max(share.first, queue.head)
         count = max(0, head - start)
         if share.states is not None and count:
-            count -= share.states[start - share.first : head - share.first].count(SETTLED)
-            if share.dead_count:
-                self.count_dead(queue, share, len(share.dead(head)) - share.dead_count)
+            states = share.states[start - share.first : head - share.first]
+            count -= states.count(SETTLED)
+            if share.dead_count and count:
+                self.count_dead(queue, share, -sum(DEAD <= state != SETTLED for state in states))
         share.open_count -= count
         queue.waiting_count -= count
 
