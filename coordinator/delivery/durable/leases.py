@@ -27,6 +27,7 @@ from pubsub_cluster.protocol.queues import ATTEMPTS_MAX, RECEIVE_MAX
 # Sizes of the chunks that one lease may touch, which bound both the reading and the reply.
 LEASE_SIZE_BYTES_MAX = 16 << 20
 DIGEST_SIZE_BYTES_MAX = 128 << 20
+REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed together
 EXPIRED = "the lease expired"
 
 
@@ -102,7 +103,12 @@ class Leases:
         queue = self.queue
         while self._replayed:
             if (share := self._deliverable(self._replayed[0])) is not None:
-                return share, self._replayed[0], 1
+                first, count = self._replayed[0], 0
+                for sequence in itertools.islice(self._replayed, REPLAYED_RUN_MAX):
+                    if sequence != first + count or sequence > share.last:
+                        break
+                    count += 1
+                return share, first, count
             self._replayed.popleft()
         for share in queue.shares.since(max(self.indexed, queue.head)):
             if share.first > queue.kept:
@@ -119,7 +125,8 @@ class Leases:
     def index(self, share: Share, first: int, owners: Sequence[str], now_s: float) -> None:
         """Take the owners of the notifications from `first` on, which `unindexed` has named."""
         if self._replayed:
-            self._replayed.popleft()
+            for _ in owners:
+                self._replayed.popleft()
         else:
             self.indexed = first + len(owners)
         lanes, states, head = self._lanes, share.states, self.queue.head

@@ -199,3 +199,13 @@ def test_a_chunk_above_the_size_limit_of_a_lease_is_handed_out_together(tmp_path
         outbox.publish("wide", [0], tuple("abcde"))
         assert len(outbox.lease("wide")) == 5
         assert len(outbox.lease("q")) == 2, "a further chunk ends the lease"
+
+
+def test_replayed_dead_letters_come_once_each_and_in_order(tmp_path):
+    fill(tmp_path, attempts_max=1)
+    with OutboxDriver(tmp_path) as outbox:
+        outbox.settle("q", "nack", outbox.lease("q"))
+        leases = outbox.service.consumers.of(outbox.service.outbox.queues.named("default", "q")).leases
+        chosen = [1, 2, 3, 6, 7, 8, 9, 10, 24]
+        assert leases.replay(chosen) == len(chosen) and leases.unindexed()[1:] == (1, 3)
+        assert [item.sequence for item in outbox.lease("q")] == chosen
