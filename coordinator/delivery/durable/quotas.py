@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import heapq
+from collections import deque
+from dataclasses import dataclass, field
+from itertools import islice, repeat
 from typing import NamedTuple
 
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
-from pubsub_cluster.coordinator.delivery.durable.shares import Record
+from pubsub_cluster.coordinator.delivery.durable.shares import Record, Share
 from pubsub_cluster.coordinator.tenant_share import HELD_PER_FREE_MAX, check_share
 from pubsub_cluster.language.errors import BusyError, LimitError
 
 FULL_RETRY_AFTER_S = 0.5
+QUEUES_PER_CHOICE = 64
 
 
 class OutboxQuotas(NamedTuple):
@@ -78,6 +82,7 @@ class Usage:
     refusing_bytes: int = 0
     dropping_bytes: int = 0
     refusing_shares: int = 0
+    _chosen: deque[tuple[Queue, Share]] = field(default_factory=deque)  # the next to drop
 
     def add(self, queue: Queue, size_bytes: int, shares: int) -> None:
         """Count a change of a queue's size."""
@@ -109,14 +114,31 @@ class Usage:
         """While a limit is exceeded, return the oldest droppable record of the tenant with the most."""
         has_too_many = self.share_count > bounds.shares_max
         if not has_too_many and self.size_bytes <= bounds.all_size_bytes_max:
+            if self._chosen:
+                self._chosen.pop()  # so that an old choice runs out
             return None
-        tenants = [[one for one in own if one.shares and not one.refuses] for own in queues.by_tenant()]
-        largest = max(
-            tenants,
-            key=lambda own: sum(len(one.shares) if has_too_many else one.size_bytes for one in own),
-            default=[],
-        )
-        return min((one.shares.oldest.record for one in largest), key=lambda one: one.number, default=None)
+        while self._chosen:
+            queue, share = self._chosen.popleft()
+            if share.open_count and not queue.refuses:
+                return share.record
+        self._chosen = _oldest_droppable(queues, has_too_many)
+        return self._chosen.popleft()[1].record if self._chosen else None
+
+
+def _oldest_droppable(queues: Queues, by_count: bool) -> deque[tuple[Queue, Share]]:
+    """Return the oldest shares of the tenant with the most; enough to pay for looking at every queue."""
+    tenants = [[one for one in own if one.shares and not one.refuses] for own in queues.by_tenant()]
+    largest = max(
+        tenants,
+        key=lambda own: sum(len(one.shares) if by_count else one.size_bytes for one in own),
+        default=[],
+    )
+    count = 1 + len(queues) // QUEUES_PER_CHOICE
+    oldest = heapq.nsmallest(count, largest, lambda one: one.shares.oldest.record.number)
+    merged = heapq.merge(
+        *(zip(repeat(one), one.shares) for one in oldest), key=lambda one: one[1].record.number
+    )
+    return deque(islice(merged, count))
 
 
 def _full(queue: Queue, seen: int, limit: int, limit_name: str) -> BusyError:

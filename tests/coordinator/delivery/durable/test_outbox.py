@@ -331,3 +331,15 @@ def test_the_later_of_two_connections_has_all_that_is_unacknowledged() -> None:
     receivers.gone(b"one")
     push = outbox.next_push(receiver)
     assert push is not None and (push.sequence, push.count_max) == (2, 1)
+
+
+def test_many_queues_drop_their_oldest_without_a_search_for_each(monkeypatch):
+    outbox, searches = Outbox(OutboxQuotas(shares_max=640)), []
+    for number in range(640):
+        outbox.make(f"o{number}", "mailer").is_open = True
+    by_tenant = outbox.queues.by_tenant
+    monkeypatch.setattr(outbox.queues, "by_tenant", lambda: searches.append(1) or by_tenant())
+    for number in range(740):
+        outbox.committed(stage(outbox, f"b{number}", {f"o{number % 640}": 1}).number)
+    assert [queue.dropped for queue in outbox.queues] == [1] * 100 + [0] * 540
+    assert len(searches) < 25
