@@ -209,7 +209,8 @@ def _mixed(values: np.ndarray) -> np.ndarray:
     """Scramble 64-bit values, so that different sets of them have different sums."""
     values = values * _MIX
     values = (values ^ values >> np.uint64(32)) * _MIX
-    return values ^ values >> np.uint64(32)
+    values ^= values >> np.uint64(32)
+    return values
 
 
 def _starts(values: np.ndarray) -> I8:

@@ -101,7 +101,9 @@ def test_a_retry_with_other_matches_has_another_digest():
     assert len(digests) == len(batches)
 
 
-@pytest.mark.parametrize(("event_bytes", "row_counts"), [(10, [1_025, 1_024, 952, 1]), (4_000, [2_001, 1_000, 1])])
+@pytest.mark.parametrize(
+    ("event_bytes", "row_counts"), [(10, [1_025, 1_024, 952, 1]), (4_000, [2_001, 1_000, 1])]
+)
 def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_bytes, row_counts):
     monkeypatch.setitem(globals(), "NAMES", [f"o{number}" for number in range(3_000)])
     add(queues := Queues(), "default")
