@@ -209,8 +209,8 @@ def _mixed(values: np.ndarray) -> np.ndarray:
     """Scramble 64-bit values, so that different sets of them have different sums."""
     values = values * _MIX
     values = (values ^ values >> np.uint64(32)) * _MIX
-    values ^= values >> np.uint64(32)
-    return values
+    mixed: np.ndarray = values ^ values >> np.uint64(32)
+    return mixed
 
 
 def _starts(values: np.ndarray) -> I8:
