@@ -129,7 +129,8 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.WHOAMI: Fields(),
     Op.ACCOUNT: Fields(frozenset({"action"}), frozenset({"name", "settings"})),
     Op.QUEUE: Fields(
-        frozenset({"action"}), frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error"})
+        frozenset({"action"}),
+        frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error", "version"}),
     ),
     Op.RECEIVE: Fields(frozenset({"name"}), frozenset({"tenant", "max", "wait_s", "lease_s"})),
     Op.SETTLE: Fields(

@@ -139,6 +139,8 @@ class QueueHandler:
             self._delete(self._find(header, scope), respond)
         else:
             queue = self._find(header, scope)
+            if header.get("version", queue.version) != queue.version:  # a late answer of a replaced URL
+                raise CallerError("the queue has changed", seen=header["version"], limit=queue.version)
             self._redefine(queue, self._redefined(queue.defined, header, scope), action, respond)
         self._changing.add(key)
         return None

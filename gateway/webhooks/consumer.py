@@ -64,9 +64,9 @@ class Consumer:
         self._held.update(header["receipts"])
         return Received(items_of(reply, raw=True), 0.0 if header["more"] else header["due_in_s"])
 
-    async def suspend(self, error: str) -> None:
-        """Make the queue hand out nothing until it is resumed."""
-        await self._ask(Op.QUEUE, {"action": "suspend", "error": error})
+    async def suspend(self, error: str, version: int) -> None:
+        """Make the queue hand out nothing until it is resumed; fails if it has changed since `version`."""
+        await self._ask(Op.QUEUE, {"action": "suspend", "error": error, "version": version})
 
     def settle(self, items: Iterable[QueueItem], outcome: Outcome) -> None:
         """Report an outcome within `LINGER_S`."""

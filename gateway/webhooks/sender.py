@@ -216,7 +216,7 @@ class Sender:
         """Return False if that failed, so that the response counts as an ordinary failure."""
         version = self._queue.version
         try:
-            await self._consumer.suspend(reason)
+            await self._consumer.suspend(reason, version)
         except PubSubError:
             return False
         if self._queue.version == version:  # otherwise it may already have been resumed

@@ -13,9 +13,11 @@ import pytest
 from standardwebhooks import Webhook
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.client.blocking import run
 from pubsub_cluster.gateway.webhooks.retries import FAILURES_BEFORE_PAUSE
 from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.protocol.health import health
+from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import wait_until
 from tests.support.webhook_server import WebhookServer
 
@@ -123,6 +125,13 @@ def test_410_suspends_without_using_an_attempt(client, server):
     server.respond = lambda request: 200
     client.queue_resume("q")
     assert [one.json["event"]["n"] for one in server.take(3)] == [0, 0, 1]
+
+
+def test_a_410_from_before_a_change_suspends_nothing(client, server):
+    client.queue_put("q", webhook={"url": server.url})
+    with pytest.raises(CallerError, match="has changed"):
+        run(client._session.ask(Op.QUEUE, {"action": "suspend", "name": "q", "version": 0}))
+    assert client.queue_get("q")["suspended"] is None
 
 
 def test_retry_after_pauses_all_owners_until_resumed(client, server):

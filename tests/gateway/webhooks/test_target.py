@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import os
 import socket
 import ssl
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +18,8 @@ from pubsub_cluster.gateway.webhooks.target import NOT_ALLOWED, Failure, Target
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from tests.support.webhook_server import WebhookServer
+
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture
@@ -86,7 +91,7 @@ def test_failures_are_described_without_the_url_or_the_response(server):
     assert failure == Failure("the connection failed: Connection refused")
 
 
-def test_an_untrusted_certificate_is_refused(tmp_path):
+def test_only_a_trusted_certificate_is_accepted(tmp_path):
     make_certificate = (
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert "
         "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
@@ -97,3 +102,8 @@ def test_an_untrusted_certificate_is_refused(tmp_path):
     with WebhookServer(tls) as server:
         assert post(server.url).reason.startswith("TLS verification failed: self")
         assert server.requests.empty()
+        # In a new process, because aiohttp loads the trusted certificates when it is imported.
+        program = f"from tests.gateway.webhooks.test_target import post; assert post({server.url!r}) is None"
+        trusting = os.environ | {"SSL_CERT_FILE": str(tmp_path / "cert")}
+        subprocess.run([sys.executable, "-c", program], env=trusting, cwd=ROOT, check=True, timeout=100)
+        assert server.requests.qsize() == 1
