@@ -52,6 +52,15 @@ REQUESTS = {
     "unlisten": ("s", {"owner": "nobody"}),
     "acknowledge": ("s", {"number": 0, "sequence": 0}),
     "forget": ("s", {"owner": "nobody", "durable": "d"}),
+    "queue": ("s", {"action": "delete", "name": "none"}),
+    "receive": ("s", {"name": "none"}),
+    "settle": ("s", {"action": "ack", "name": "none", "receipts": []}),
+    **{
+        f"queue {action}": ("so", {"action": action, "name": "none"})
+        for action in ("get", "list", "dead", "replay", "purge", "resume")
+    },
+    "queue watch": ("", {"action": "watch", "after": -1}),
+    "queue suspend": ("", {"action": "suspend", "name": "none"}),
     "describe": ("so", {"ids": []}),
     "list": ("so", {}),
     "stats": ("so", {"kind": "owner"}),
