@@ -376,7 +376,7 @@ def test_from_an_open_port_through_a_crash_and_a_restore(tmp_path, monkeypatch, 
         assert is_warned()
         harmless = set(REQUESTS) - {"stop"}
         assert permitted(owner, harmless) == harmless
-        assert permitted(anonymous, harmless) == harmless - {"account"}
+        assert permitted(anonymous, harmless) == harmless - {"account", "queue watch", "queue suspend"}
         anonymous.subscribe("x = 1", id="old")
         anonymous.listen("default")
         reader = None

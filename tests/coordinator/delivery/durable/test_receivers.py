@@ -235,7 +235,7 @@ def test_a_forgotten_receiver_leaves_nothing_behind(bench: Bench) -> None:
     assert bench.pushes[b"c"][-1]["ended"] == "forgotten"
     bench.until(lambda: bench.on_disk() == 0)
     assert bench.receivers.forget(b"o", "r3", "ann", "a") == {"forgotten": False}
-    bench.receivers.acknowledge(number, 1)  # on its way meanwhile
+    bench.receivers.acknowledge(number, 1)  # was in transit
     assert bench.publish("b2", 1) == 0, "the owner has no receiver any more"
     assert bench.listen(b"c") == number + 1
 
