@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 from typing import TypeAlias
 
 import msgspec
@@ -20,6 +21,7 @@ from pubsub_cluster.protocol.blocks import Block, Row
 CACHE_SIZE_BYTES_MAX = 64 << 20
 ROW_SIZE_BYTES = 300  # of a decoded row
 SPARSE_SHARE = 0.125
+RECENT_SIZE_BYTES_MAX = 16 << 10
 READ_CHUNKS_MAX = 256
 READ_SIZE_BYTES_MAX = 2 << 20
 Key: TypeAlias = tuple[int, int]  # a record's number, and a chunk's index in it
@@ -39,6 +41,7 @@ class _Undecoded(msgspec.Struct, array_like=True, gc=False):
 
 _decode_block, _decode_row = msgspec.msgpack.Decoder(Block).decode, msgspec.msgpack.Decoder(Row).decode
 _split_block = msgspec.msgpack.Decoder(_Undecoded).decode
+_split_again = lru_cache(READ_CHUNKS_MAX)(_split_block)  # rows are indexed, and then handed out
 _decode_texts = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 
 
@@ -73,7 +76,7 @@ class ChunkCache:
             whole = self.get(record, chunk)
             return None if whole is None else whole.with_rows([whole.rows[row] for row in rows], include)
         self._blocks.move_to_end(key)
-        split = _split_block(found[0])
+        split = (_split_again if len(found[0]) <= RECENT_SIZE_BYTES_MAX else _split_block)(found[0])
         block = Block(split.publisher, split.batch_id, split.matched_at, split.events, [])
         for name in include:
             setattr(block, name, _decode_texts(getattr(split, name)))
