@@ -278,6 +278,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
             **_as_named("notifications lost", "notifications repeated, with the same key"),
         },
     ),
+    "queue-faults": Table(
+        "faults_queues",
+        ["python tests/faults/queue_faults.py --record"],
+        _as_named(
+            *(f"{kind}s killed" for kind in ("coordinator", "consumer", "worker", "tuner", "gateway")),
+            "webhook senders killed",
+            *(f"notifications {what}" for what in ("received", "lost", "repeated")),
+            "guarantees violated",
+        ),
+    ),
     "overload": Table(
         "overload",
         ["python tests/faults/overload.py --record"],
