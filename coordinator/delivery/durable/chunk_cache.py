@@ -1,14 +1,15 @@
 """Keeps recently used chunks in memory, and reads others from the outbox.
 
 A chunk is decoded only when much of it is needed. Digests and small queues take single rows from many chunks,
-for which the encoded form is several times smaller and quicker.
+for which the encoded rows with their offsets are several times smaller.
 """
 
 from __future__ import annotations
 
+from array import array
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import lru_cache
+from itertools import accumulate
 from typing import TypeAlias
 
 import msgspec
@@ -19,9 +20,8 @@ from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, Record
 from pubsub_cluster.protocol.blocks import Block, Row
 
 CACHE_SIZE_BYTES_MAX = 64 << 20
-ROW_SIZE_BYTES = 300  # of a decoded row
+ROW_SIZE_BYTES, EVENT_SIZE_BYTES = 300, 100  # of their Python objects
 SPARSE_SHARE = 0.125
-RECENT_SIZE_BYTES_MAX = 16 << 10
 READ_CHUNKS_MAX = 256
 READ_SIZE_BYTES_MAX = 2 << 20
 Key: TypeAlias = tuple[int, int]  # a record's number, and a chunk's index in it
@@ -35,14 +35,20 @@ class _Undecoded(msgspec.Struct, array_like=True, gc=False):
     matched_at: int
     events: dict[int, bytes]
     rows: list[msgspec.Raw]
-    metadata: msgspec.Raw
-    expr: msgspec.Raw
+    metadata: dict[str, bytes]
+    expr: dict[str, bytes]
+
+
+class _Indexed(msgspec.Struct, gc=False):
+    """A block without its rows; row i is ``rows[bounds[i]:bounds[i + 1]]``."""
+
+    head: Block
+    rows: bytes
+    bounds: array[int]
 
 
 _decode_block, _decode_row = msgspec.msgpack.Decoder(Block).decode, msgspec.msgpack.Decoder(Row).decode
 _split_block = msgspec.msgpack.Decoder(_Undecoded).decode
-_split_again = lru_cache(READ_CHUNKS_MAX)(_split_block)  # rows are indexed, and then handed out
-_decode_texts = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 
 
 class ChunkCache:
@@ -50,7 +56,7 @@ class ChunkCache:
 
     def __init__(self, read: Callable[[ReadChunks], None]) -> None:
         self._read = read
-        self._blocks: OrderedDict[Key, tuple[Block | bytes, int]] = OrderedDict()
+        self._blocks: OrderedDict[Key, tuple[Block | _Indexed | bytes, int]] = OrderedDict()
         self._size_bytes = 0
         self._reading: set[Key] = set()
 
@@ -60,33 +66,53 @@ class ChunkCache:
         found = self._blocks.get(key)
         if found is None:
             return None
-        if isinstance(block := found[0], bytes):
+        block = found[0]
+        if isinstance(block, bytes):
             self.put(key, block := _decode_block(block), found[1])
+        elif isinstance(block, _Indexed):
+            block = msgspec.structs.replace(block.head, rows=_rows_of(block, range(len(block.bounds) - 1)))
+            self.put(key, block, found[1])
         self._blocks.move_to_end(key)
         return block
 
-    def select(
-        self, record: Record, chunk: int, rows: Sequence[int], include: Sequence[str] = ()
-    ) -> Block | None:
-        """Return some rows of a chunk as `Block.with_rows` does, if it is in memory."""
+    def select(self, record: Record, chunk: int, rows: Sequence[int]) -> tuple[Block, list[Row]] | None:
+        """Return a chunk, perhaps without its rows, and some of them; None if it is not in memory."""
         key, ends = (record.number, chunk), record.chunk_ends
         found = self._blocks.get(key)
-        row_count = ends[chunk] - ends[chunk - 1] if chunk else ends[0]
-        if found is None or not isinstance(found[0], bytes) or len(rows) > SPARSE_SHARE * row_count:
+        if found is None:
+            return None
+        entry, row_count = found[0], ends[chunk] - ends[chunk - 1] if chunk else ends[0]
+        if isinstance(entry, Block) or len(rows) > SPARSE_SHARE * row_count:
             whole = self.get(record, chunk)
-            return None if whole is None else whole.with_rows([whole.rows[row] for row in rows], include)
+            return None if whole is None else (whole, [whole.rows[row] for row in rows])
+        if isinstance(entry, bytes):
+            split = _split_block(entry)
+            head = Block(
+                split.publisher,
+                split.batch_id,
+                split.matched_at,
+                split.events,
+                [],
+                split.metadata,
+                split.expr,
+            )
+            entry = _Indexed(
+                head, b"".join(split.rows), array("I", accumulate(map(len, split.rows), initial=0))
+            )
+            texts = len(head.events) + len(head.metadata) + len(head.expr)
+            self._put(key, entry, found[1] + 4 * row_count + EVENT_SIZE_BYTES * texts)
         self._blocks.move_to_end(key)
-        split = (_split_again if len(found[0]) <= RECENT_SIZE_BYTES_MAX else _split_block)(found[0])
-        block = Block(split.publisher, split.batch_id, split.matched_at, split.events, [])
-        for name in include:
-            setattr(block, name, _decode_texts(getattr(split, name)))
-        return block.with_rows([_decode_row(split.rows[row]) for row in rows], include)
+        return entry.head, _rows_of(entry, rows)
 
     def put(self, key: Key, block: Block | bytes, encoded_bytes: int) -> None:
         """Add a chunk, decoded or not."""
+        self._put(
+            key, block, encoded_bytes + (0 if isinstance(block, bytes) else ROW_SIZE_BYTES * len(block.rows))
+        )
+
+    def _put(self, key: Key, entry: Block | _Indexed | bytes, size_bytes: int) -> None:
         self._evict(key)
-        size_bytes = encoded_bytes + (0 if isinstance(block, bytes) else ROW_SIZE_BYTES * len(block.rows))
-        self._blocks[key] = block, size_bytes
+        self._blocks[key] = entry, size_bytes
         self._size_bytes += size_bytes
         while self._size_bytes > CACHE_SIZE_BYTES_MAX and len(self._blocks) > 1:
             self._evict(next(iter(self._blocks)))
@@ -122,6 +148,10 @@ class ChunkCache:
     def done(self, job: ReadChunks) -> None:
         """End a read."""
         self._reading.difference_update(job.keys)
+
+
+def _rows_of(chunk: _Indexed, rows: Iterable[int]) -> list[Row]:
+    return [_decode_row(chunk.rows[chunk.bounds[row] : chunk.bounds[row + 1]]) for row in rows]
 
 
 def chunks_since(queue: Queue, sequence: int) -> Iterator[tuple[Record, int]]:

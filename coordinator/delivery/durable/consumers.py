@@ -270,12 +270,12 @@ class Consumers:
                 return False
             share, sequence, count_max = found
             chunk, rows = share.run(sequence, min(count_max, left))
-            block = self._cache.select(share.record, chunk, rows)
-            if block is None:
+            selected = self._cache.select(share.record, chunk, rows)
+            if selected is None:
                 self._cache.request(chunks_since(leases.queue, sequence))
                 self._reading[consumed] = None
                 return False
-            leases.index(share, sequence, [row.owner for row in block.rows], now_s)
+            leases.index(share, sequence, [row.owner for row in selected[1]], now_s)
             left -= len(rows)
         return True
 
@@ -292,11 +292,11 @@ class Consumers:
         while missing:
             record, chunk, items = missing[0]
             key, rows = (record.number, chunk), [item.row for item in items]
-            block = self._cache.select(record, chunk, rows, include)
-            if block is None and (encoded := found.get(key)) is not None:  # evicted already
+            selected = self._cache.select(record, chunk, rows)
+            if selected is None and (encoded := found.get(key)) is not None:  # evicted already
                 self._cache.put(key, encoded, len(encoded))
                 continue
-            if block is None and key not in found:
+            if selected is None and key not in found:
                 try:
                     self._cache.request((record, chunk) for record, chunk, _ in missing)
                     self._gatherings.append(gathering)
@@ -304,10 +304,10 @@ class Consumers:
                     self._abandon(gathering, error)
                 return
             missing.popleft()
-            if block is None:  # settled meanwhile, or damaged and dropped
+            if selected is None:  # settled meanwhile, or damaged and dropped
                 self._release(gathering, items)
                 continue
-            gathering.blocks.append(block)
+            gathering.blocks.append(selected[0].with_rows(selected[1], include))
             gathering.items += items
         if self._answer(gathering, more=not gathering.items):
             gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0

@@ -12,10 +12,12 @@ import pytest
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, consumers, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.shares import Record
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
 from pubsub_cluster.language.errors import BusyError, LimitError, StoreError
+from pubsub_cluster.protocol.blocks import Block, Row
 from tests.coordinator.delivery.durable.test_outbox_losses import execute
 from tests.support.outbox_driver import OutboxDriver
 
@@ -35,6 +37,18 @@ def drain(outbox):
         found += items
         outbox.settle("q", "ack", items)
     return found
+
+
+def test_a_chunk_gives_the_same_rows_in_each_cached_form():
+    rows = [Row(number // 2, f"o{number}", (number,), (f"s{number}",)) for number in range(40)]
+    block = Block("p", "b", 5, {at: b"%d" % at for at in range(20)}, rows, {"s39": b"{}"}, {"s0": b"1"})
+    record, cache, encoded = Record(1, [40], [1]), chunk_cache.ChunkCache(None), outbox_format.encode(block)
+    cache.put((1, 0), encoded, len(encoded))
+    for places in ([39], [0, 39], range(40), [7]):  # sparse twice, dense, and sparse from the decoded form
+        head, found = cache.select(record, 0, places)
+        expected = block.with_rows([rows[place] for place in places], ["metadata", "expr"])
+        assert head.with_rows(found, ["metadata", "expr"]) == expected
+    assert cache.get(record, 0) == block
 
 
 @pytest.mark.parametrize("digest_s", [0, 0.001])
