@@ -24,7 +24,7 @@ from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 
 BATCH_EVENTS, RECEIVED_MAX = 1_000, 1_000
-OWNER_ROUNDS, SCALE_ROUNDS = 7, 3
+OWNER_ROUNDS = 7
 FAN_OUT = 10  # notifications per event, in the parts about size
 Figures = dict[str, float]
 
@@ -151,7 +151,7 @@ def _keyed(owner_count: int) -> tuple[list[dict[str, Any]], Callable[[int], list
     return items, batches
 
 
-def backlog(size: int, digest_s: float) -> None:
+def backlog(size: int, digest_s: float, round_count: int) -> None:
     """Fill one queue and drain it, with a tenth of `size` notifications and with all; ten for each owner."""
     rounds: list[list[Figures]] = []
     for count in (size // 10, size):
@@ -161,13 +161,13 @@ def backlog(size: int, digest_s: float) -> None:
             bench.load(items, batches[:5])
             bench.client.queue_put("all", digest_s=digest_s, backlog_max=size)
             base_mib = bench.memory_mib()
-            rounds.append([_fill(bench, batches, ["all"], count, base_mib) for _ in range(SCALE_ROUNDS)])
+            rounds.append([_fill(bench, batches, ["all"], count, base_mib) for _ in range(round_count)])
         print(f"a backlog of {count:,}{', in digests' if digest_s else ''}")
         _report(rounds[-1])
     _report_growth(*rounds)
 
 
-def queues(count: int) -> None:
+def queues(count: int, round_count: int) -> None:
     """Create a tenth of `count` queues and all; each has ten owners and gets 100 notifications."""
     rounds: list[list[Figures]] = []
     for size in (count // 10, count):
@@ -180,7 +180,7 @@ def queues(count: int) -> None:
                 bench.client.queue_put(name, owners=[one["owner"] for one in items[10 * at : 10 * at + 10]])
             print(f"{size:,} queues: created in {time.perf_counter() - start_s:.1f} s")
             print(f"  memory while empty, MiB: {bench.memory_mib() - base_mib:.0f}")
-            rounds.append([_fill(bench, batches, names, 100 * size, base_mib) for _ in range(SCALE_ROUNDS)])
+            rounds.append([_fill(bench, batches, names, 100 * size, base_mib) for _ in range(round_count)])
         _report(rounds[-1])
     _report_growth(*rounds)
 
@@ -221,12 +221,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help="owners, backlog, digests or queues; all by default")
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies every size")
+    parser.add_argument("--rounds", type=int, default=3, help="of the parts about size")
     options = parser.parse_args()
     parts: dict[str, Callable[[], None]] = {
         "owners": lambda: owners(int(1e6 * options.scale)),
-        "backlog": lambda: backlog(int(1e7 * options.scale), 0.0),
-        "digests": lambda: backlog(int(1e6 * options.scale), 0.001),
-        "queues": lambda: queues(int(1e4 * options.scale)),
+        "backlog": lambda: backlog(int(1e7 * options.scale), 0.0, options.rounds),
+        "digests": lambda: backlog(int(1e6 * options.scale), 0.001, options.rounds),
+        "queues": lambda: queues(int(1e4 * options.scale), options.rounds),
     }
     for name in options.parts or parts:
         parts[name]()
