@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 import click
 
+from pubsub_cluster.base.errors import PubSubError, WindowError, allowed, shown
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.cli.output.timestamps import with_timestamps
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import PubSubError, WindowError, allowed, shown
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -193,7 +193,7 @@ def resolve_data_dir(data_dir: Path | None) -> Path:
 
 def check_running(data_dir: Path | None) -> None:
     """Raise `ClusterError` when no cluster listens on the directory's socket."""
-    from pubsub_cluster.language.errors import ClusterError
+    from pubsub_cluster.base.errors import ClusterError
 
     place = resolve_data_dir(data_dir)
     if not is_running(place):
@@ -241,7 +241,7 @@ def parse_expression(text: str, dialect: str | None = None) -> Any:
     """
     import msgspec
 
-    from pubsub_cluster.language.errors import ExpressionError
+    from pubsub_cluster.base.errors import ExpressionError
 
     if dialect or not text.lstrip().startswith("{"):
         return in_dialect(text, dialect)

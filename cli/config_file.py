@@ -15,7 +15,7 @@ from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.readers.encodings import decode_text
 from pubsub_cluster.system.cpus import usable_cpu_count
 
@@ -35,8 +35,8 @@ def read_settings(path: Path) -> dict[str, Any]:
     StartError
         The file cannot be read, is not TOML, or has an unknown key or a value of another kind.
     """
+    from pubsub_cluster.base.limits import Limits
     from pubsub_cluster.coordinator.config import ClusterConfig
-    from pubsub_cluster.language.limits import Limits
 
     try:
         settings = tomllib.loads(decode_text(path.read_bytes()))
@@ -70,9 +70,9 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     base_dir : Path, optional
         What a relative ``schema`` file name is relative to.
     """
+    from pubsub_cluster.base.limits import Limits
     from pubsub_cluster.cli.common import resolve_data_dir
     from pubsub_cluster.coordinator.config import ClusterConfig
-    from pubsub_cluster.language.limits import Limits
 
     given = {name: value for name, value in settings.items() if value is not None}
     given["shards"], given["replicas"] = shards_and_replicas(
@@ -151,7 +151,7 @@ def read_schema(path: str | Path) -> Schema:
 
 
 def _declared(body: Any, place: str) -> Schema:
-    from pubsub_cluster.language.errors import CallerError
+    from pubsub_cluster.base.errors import CallerError
     from pubsub_cluster.language.schema import Schema
 
     try:

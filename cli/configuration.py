@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.cli.reference import write_or_check
 from pubsub_cluster.coordinator.config import WORKERS_MAX, ClusterConfig
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.common import error_text, note
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.dialects import DIALECTS
-from pubsub_cluster.language.errors import CallerError
 
 if TYPE_CHECKING:
     from pubsub_cluster.language.expression import Expression

@@ -13,9 +13,9 @@ from typing import Any
 
 import click
 
+from pubsub_cluster.base.user_warnings import EventValueWarning, PubSubWarning
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, discard_stdout, note, reported_os_error, reporting
 from pubsub_cluster.cli.interrupts import run_interruptibly
-from pubsub_cluster.language.user_warnings import EventValueWarning, PubSubWarning
 
 COMMANDS: dict[str, str] = {
     "start": "pubsub_cluster.cli.cluster.start:start",

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.common import emit_json, json_option
-from pubsub_cluster.language.errors import CallerError
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 

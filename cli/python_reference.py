@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from pubsub_cluster import Attribute, Cluster, Engine, Finding, Preview, Schema, SharedIndex, client
-from pubsub_cluster.cli.reference import write_or_check
-from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.user_warnings import (
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.user_warnings import (
     EventValueWarning,
     PubSubWarning,
     RefusedEventWarning,
     SubscriptionWarning,
 )
+from pubsub_cluster.cli.reference import write_or_check
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "python.md"
 CLASSES: dict[type, tuple[str, ...] | None] = {

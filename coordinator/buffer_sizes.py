@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX, ClusterConfig
-from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.shm.buffers.slab import CHUNK_EXTRA_BYTES
 
 SMALLEST = {"slab_chunks": 2, "result_slot_bytes": 64 << 10, "broadcast_ring_bytes": 1 << 20}

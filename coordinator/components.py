@@ -43,11 +43,9 @@ from pubsub_cluster.coordinator.notifications.match_counters import MatchCounter
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
 from pubsub_cluster.coordinator.transport.frontend import Frontend
@@ -64,6 +62,8 @@ from pubsub_cluster.coordinator.watchdog import Watchdog, Watched
 from pubsub_cluster.coordinator.webhook_process import WebhookProcess
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
+from pubsub_cluster.registry.clock import Clock
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.cpus import pinnable_cpus
 
 

@@ -8,8 +8,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.language.errors import CallerError, PubSubError, StartError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.errors import CallerError, PubSubError, StartError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
 from pubsub_cluster.protocol.paths import records_endpoint

@@ -15,9 +15,9 @@ import threading
 import time
 from typing import Any
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.config import ClusterConfig, http_address
 from pubsub_cluster.coordinator.watchdog import Watched
-from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.system.child_process import child_command, child_environment
 from pubsub_cluster.system.entry_points import GATEWAY_MODULE
 from pubsub_cluster.system.log_setup import event

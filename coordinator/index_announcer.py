@@ -6,12 +6,12 @@ import logging
 import time
 from dataclasses import asdict
 
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.storage.clock import Clock
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import SegmentError
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.registry.clock import Clock
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.index.state import (
     LEASE_TRUSTED_NS,
     IndexSegments,

@@ -17,9 +17,9 @@ from typing import Any
 import numpy.ma  # noqa: F401 - or the first `np.unique` imports it, while a client waits for its answer
 import orjson
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.lifecycle import run_coordinator
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.system.log_setup import configure_logging
 
 CANNOT_START = 3

@@ -18,13 +18,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from pubsub_cluster.base.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.coordinator.buffer_sizes import describe_buffers, fit_buffers
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX, WORKERS_MAX, ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
 from pubsub_cluster.coordinator.scheduling.worker_pool import Worker
-from pubsub_cluster.coordinator.storage.checked_json import encode_checked
 from pubsub_cluster.coordinator.storage.reserve import Reserve
-from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.paths import FACTS_FILE as FACTS_FILE
 from pubsub_cluster.protocol.paths import (
@@ -42,6 +41,7 @@ from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueStore, rows_for
+from pubsub_cluster.shm.files.checked_json import encode_checked
 from pubsub_cluster.shm.index.state import IndexStateWriter
 from pubsub_cluster.shm.segments.lease import hold_lease, sweep_dead
 from pubsub_cluster.shm.segments.owner import (

@@ -6,6 +6,13 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from pubsub_cluster.base.errors import (
+    AuthenticationError,
+    BusyError,
+    ForbiddenError,
+    PubSubError,
+)
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
@@ -15,13 +22,6 @@ from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
-from pubsub_cluster.language.errors import (
-    AuthenticationError,
-    BusyError,
-    ForbiddenError,
-    PubSubError,
-)
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
 

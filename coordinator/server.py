@@ -16,6 +16,9 @@ import time
 from collections.abc import Callable, Collection
 from typing import Any
 
+from pubsub_cluster.base.errors import (
+    error_from_dict,
+)
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
@@ -25,9 +28,6 @@ from pubsub_cluster.coordinator.routing import RequestRouter
 from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S
-from pubsub_cluster.language.errors import (
-    error_from_dict,
-)
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.shm.segments.owner import unlink_segment
 from pubsub_cluster.system.fault_points import fault_point

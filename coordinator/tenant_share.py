@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 
 HELD_PER_FREE_MAX = 4
 """A tenant gets four fifths of what the others leave. The default tenant is the owner's, and is exempt."""

@@ -9,12 +9,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from pubsub_cluster.client import AsyncClient, Client, Matches, Notification, Pending, Subscription
-    from pubsub_cluster.cluster import Cluster
-    from pubsub_cluster.embedded import Engine
-    from pubsub_cluster.embedded.shared.index import SharedIndex
-    from pubsub_cluster.language.dialects.sns_messages import sns_event
-    from pubsub_cluster.language.errors import (
+    from pubsub_cluster.base.errors import (
         AuthenticationError,
         BusyError,
         CallerError,
@@ -39,16 +34,21 @@ if TYPE_CHECKING:
         UnknownQueueError,
         WindowError,
     )
-    from pubsub_cluster.language.limits import Limits
-    from pubsub_cluster.language.lint.findings import Finding
-    from pubsub_cluster.language.schema import Attribute, Schema
-    from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point
-    from pubsub_cluster.language.user_warnings import (
+    from pubsub_cluster.base.limits import Limits
+    from pubsub_cluster.base.user_warnings import (
         EventValueWarning,
         PubSubWarning,
         RefusedEventWarning,
         SubscriptionWarning,
     )
+    from pubsub_cluster.client import AsyncClient, Client, Matches, Notification, Pending, Subscription
+    from pubsub_cluster.cluster import Cluster
+    from pubsub_cluster.embedded import Engine
+    from pubsub_cluster.embedded.shared.index import SharedIndex
+    from pubsub_cluster.language.dialects.sns_messages import sns_event
+    from pubsub_cluster.language.lint.findings import Finding
+    from pubsub_cluster.language.schema import Attribute, Schema
+    from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point
     from pubsub_cluster.preview.report import Preview
     from pubsub_cluster.readers import read_batches, read_events, read_subscriptions
 
@@ -106,45 +106,45 @@ __all__ = [
 _HOMES = {
     "AsyncClient": "client",
     "Attribute": "language.schema",
-    "AuthenticationError": "language.errors",
-    "BusyError": "language.errors",
-    "CallerError": "language.errors",
+    "AuthenticationError": "base.errors",
+    "BusyError": "base.errors",
+    "CallerError": "base.errors",
     "Client": "client",
     "Cluster": "cluster",
-    "ClusterError": "language.errors",
-    "DomainError": "language.errors",
-    "DuplicateIdError": "language.errors",
+    "ClusterError": "base.errors",
+    "DomainError": "base.errors",
+    "DuplicateIdError": "base.errors",
     "Engine": "embedded",
-    "EventError": "language.errors",
-    "ExpressionError": "language.errors",
+    "EventError": "base.errors",
+    "ExpressionError": "base.errors",
     "Finding": "language.lint.findings",
-    "ForbiddenError": "language.errors",
-    "LimitError": "language.errors",
-    "Limits": "language.limits",
+    "ForbiddenError": "base.errors",
+    "LimitError": "base.errors",
+    "Limits": "base.limits",
     "Matches": "client",
     "Notification": "client",
     "Pending": "client",
-    "PoisonBatchError": "language.errors",
+    "PoisonBatchError": "base.errors",
     "Preview": "preview.report",
-    "ProtocolError": "language.errors",
-    "PubSubError": "language.errors",
-    "PubSubWarning": "language.user_warnings",
-    "EventValueWarning": "language.user_warnings",
-    "RefusedEventWarning": "language.user_warnings",
-    "QuotaError": "language.errors",
-    "ReplyTimeoutError": "language.errors",
+    "ProtocolError": "base.errors",
+    "PubSubError": "base.errors",
+    "PubSubWarning": "base.user_warnings",
+    "EventValueWarning": "base.user_warnings",
+    "RefusedEventWarning": "base.user_warnings",
+    "QuotaError": "base.errors",
+    "ReplyTimeoutError": "base.errors",
     "Schema": "language.schema",
-    "SchemaConflictError": "language.errors",
-    "SegmentError": "language.errors",
+    "SchemaConflictError": "base.errors",
+    "SegmentError": "base.errors",
     "SharedIndex": "embedded.shared.index",
-    "StartError": "language.errors",
-    "StoreError": "language.errors",
+    "StartError": "base.errors",
+    "StoreError": "base.errors",
     "Subscription": "client",
-    "SubscriptionWarning": "language.user_warnings",
-    "TextSyntaxError": "language.errors",
-    "UnknownIdError": "language.errors",
-    "UnknownQueueError": "language.errors",
-    "WindowError": "language.errors",
+    "SubscriptionWarning": "base.user_warnings",
+    "TextSyntaxError": "base.errors",
+    "UnknownIdError": "base.errors",
+    "UnknownQueueError": "base.errors",
+    "WindowError": "base.errors",
     "any_attribute": "language.syntax.python_form",
     "attr": "language.syntax.python_form",
     "read_batches": "readers",

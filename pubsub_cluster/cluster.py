@@ -14,9 +14,9 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.base.errors import ClusterError, PubSubError, StartError, error_from_dict
 from pubsub_cluster.client import Client
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.language.errors import ClusterError, PubSubError, StartError, error_from_dict
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.index.layout import LayoutArrays, freeze_layout, layout_info

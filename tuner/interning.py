@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 
 RECENT_MAX = 1 << 13
 

@@ -7,8 +7,8 @@ from typing import Annotated, Any, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 
 Counts: TypeAlias = tuple[int, ...]
 SampledEvents: TypeAlias = tuple[dict[str, Any], list[bytes]]  # a payload's header and buffers

@@ -19,11 +19,11 @@ from typing import Any
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
-from pubsub_cluster.language.errors import ClusterError, PubSubError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
+from pubsub_cluster.base.errors import ClusterError, PubSubError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.slicing import slice_payload

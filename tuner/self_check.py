@@ -11,8 +11,8 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.language.reference.normal_form import Values, form_holds
-from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.tuner.messages import Check, Difference

@@ -14,9 +14,9 @@ import msgspec
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.arrays import U1
-from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
-from pubsub_cluster.language.errors import ClusterError, LimitError, PubSubError, error_from_dict
+from pubsub_cluster.base.arrays import U1
+from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
+from pubsub_cluster.base.errors import ClusterError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots

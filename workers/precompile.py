@@ -8,7 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.calibration.measure import measure_steps

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueReader

@@ -15,8 +15,8 @@ import msgspec
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import U1
-from pubsub_cluster.language.errors import EventError, error_from_dict
+from pubsub_cluster.base.arrays import U1
+from pubsub_cluster.base.errors import EventError, error_from_dict
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.flat_batch import FlatBatch

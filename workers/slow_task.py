@@ -13,8 +13,8 @@ import signal
 from collections.abc import Callable
 from typing import NoReturn
 
-from pubsub_cluster.language.deadline import Watch
-from pubsub_cluster.language.errors import BusyError, ClusterError, LimitError
+from pubsub_cluster.base.deadline import Watch
+from pubsub_cluster.base.errors import BusyError, ClusterError, LimitError
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
 
 NAME_LENGTH_MAX = 1_000

@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.deadline import OutOfTime
-from pubsub_cluster.language.errors import EventError, LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.deadline import OutOfTime
+from pubsub_cluster.base.errors import EventError, LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.cli.common import (
     cluster_options,
     data_option,
@@ -18,7 +19,6 @@ from pubsub_cluster.cli.common import (
     resolve_data_dir,
 )
 from pubsub_cluster.cli.output.render import fields, table, terminal_width
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.access import QUOTAS, Role
 
 if TYPE_CHECKING:

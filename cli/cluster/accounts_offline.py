@@ -7,9 +7,9 @@ import os
 from pathlib import Path
 from typing import Any
 
+from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.language.errors import BusyError
 from pubsub_cluster.protocol.paths import LOCK_FILE, ensure_private_dir
 
 

@@ -17,9 +17,9 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli.common import is_running
 from pubsub_cluster.cli.output.render import counted, size
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.system.cpus import cpu_quota, pinnable_cpus, usable_cpu_count
 

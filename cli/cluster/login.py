@@ -24,9 +24,9 @@ def login(data_dir: Path | None, as_token: bool, as_json: bool) -> None:
       pubsub-cluster login
       TOKEN=$(pubsub-cluster login --token)
     """
+    from pubsub_cluster.base.errors import CallerError
     from pubsub_cluster.client import Client
     from pubsub_cluster.gateway.login_links import new_login_link
-    from pubsub_cluster.language.errors import CallerError
 
     data_dir = resolve_data_dir(data_dir)
     with Client(data_dir) as client:

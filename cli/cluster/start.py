@@ -140,8 +140,8 @@ def start(
     See docs/reference/configuration.md for all settings and the schema file. --supervise is not needed
     under a service manager such as systemd: see docs/operations/deploy.md.
     """
+    from pubsub_cluster.base.errors import StartError
     from pubsub_cluster.cli.config_file import command_config
-    from pubsub_cluster.language.errors import StartError
 
     config = command_config(config_file, options)
     if is_running(config.data_dir):
@@ -172,8 +172,8 @@ def _run_here(config: ClusterConfig, as_json: bool) -> int:
 
 
 def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
+    from pubsub_cluster.base.errors import error_from_dict
     from pubsub_cluster.coordinator.supervisor import Supervisor
-    from pubsub_cluster.language.errors import error_from_dict
 
     read_fd, write_fd = os.pipe()
     report: dict[str, Any] = {}
@@ -194,7 +194,7 @@ def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
 
 
 def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> None:
-    from pubsub_cluster.language.errors import StartError, error_from_dict
+    from pubsub_cluster.base.errors import StartError, error_from_dict
     from pubsub_cluster.protocol.paths import ensure_private_dir
     from pubsub_cluster.system.child_process import child_environment
 

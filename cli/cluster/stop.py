@@ -33,7 +33,7 @@ def stop(connect: Callable[[], Client], as_json: bool) -> None:
     Example:
       pubsub-cluster stop --data ./data
     """
-    from pubsub_cluster.language.errors import ClusterError
+    from pubsub_cluster.base.errors import ClusterError
     from pubsub_cluster.protocol.paths import client_endpoint
 
     given = click.get_current_context().params

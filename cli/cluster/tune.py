@@ -286,7 +286,7 @@ def await_generation(client: Client, before: int) -> dict[str, Any]:
     ClusterError
         It cannot be built, or did not come within `WAIT_S_MAX`.
     """
-    from pubsub_cluster.language.errors import ClusterError, error_from_dict
+    from pubsub_cluster.base.errors import ClusterError, error_from_dict
 
     until = time.monotonic() + WAIT_S_MAX
     while True:

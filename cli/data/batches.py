@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.inputs import print_bad, print_note
-from pubsub_cluster.language.errors import EventError
 
 if TYPE_CHECKING:
     from pubsub_cluster.readers import BadLine, Block, ReadOptions

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.gateway.kafka.settings import Settings, parse_properties
-from pubsub_cluster.language.errors import CallerError
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import LimitError, PubSubError, UnknownIdError
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_lines, error_text, json_option, note
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.language.errors import LimitError, PubSubError, UnknownIdError
 from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX
 from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS
 

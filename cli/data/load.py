@@ -18,6 +18,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from pubsub_cluster.base.errors import (
+    PubSubError,
+)
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
@@ -31,9 +34,6 @@ from pubsub_cluster.cli.inputs import (
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import sigma_options
-from pubsub_cluster.language.errors import (
-    PubSubError,
-)
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Subscription

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, printable, table, terminal_width
 from pubsub_cluster.cli.rules.sigma_options import check_assumed, logsource_table, note_some
-from pubsub_cluster.language.errors import PubSubError
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import EventError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.batches import Batch, Batcher
 from pubsub_cluster.cli.inputs import event_options, options_for
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.match import renames, rules_options
-from pubsub_cluster.language.errors import EventError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.language.timestamps import parse_timestamp
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.cli.rules.sigma_options import logsource_table
-from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.readers.logs.exports import advice
 from pubsub_cluster.sigma_rules.detection.coverage import probes

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import CallerError, ReplyTimeoutError, UnknownQueueError
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.output import queue_text
 from pubsub_cluster.cli.output.render import counted
-from pubsub_cluster.language.errors import CallerError, ReplyTimeoutError, UnknownQueueError
 from pubsub_cluster.protocol.queues import (
     ATTEMPTS_DEFAULT,
     BACKLOG_DEFAULT,

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
+from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
     cluster_options,
@@ -17,7 +18,6 @@ from pubsub_cluster.cli.common import (
 )
 from pubsub_cluster.cli.inputs import dialect_option, print_note
 from pubsub_cluster.cli.output.render import counted, printable
-from pubsub_cluster.language.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 

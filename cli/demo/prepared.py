@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
 from pubsub_cluster.benchmarks.flights.garbage import collection_paused
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.pipeline.spark.java import find_java
 
 TIMEOUT_S = 600.0

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
 from pubsub_cluster.benchmarks.flights import stream
 from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
@@ -26,7 +27,6 @@ from pubsub_cluster.cli.demo.figure import FigureData, draw
 from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
-from pubsub_cluster.language.errors import CallerError, ClusterError, PubSubError
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
 
 if TYPE_CHECKING:

@@ -62,7 +62,7 @@ def spark_session(cores: int | None) -> Any:
     StartError
         Spark is not installed, or there is no Java.
     """
-    from pubsub_cluster.language.errors import StartError
+    from pubsub_cluster.base.errors import StartError
 
     try:
         from pubsub_cluster.pipeline.spark.session import get_session

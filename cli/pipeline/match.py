@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
@@ -19,7 +20,6 @@ from pubsub_cluster.cli.pipeline.common import (
     spark_session,
 )
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.language.errors import PubSubError, StartError
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output

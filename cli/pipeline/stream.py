@@ -172,7 +172,7 @@ def _follow(
     query: Any, finished: FinishedBatches, interrupted: threading.Event, as_json: bool
 ) -> tuple[int, bool]:
     """Print what is finished until the query ends; return how many micro-batches, and if any has rejects."""
-    from pubsub_cluster.language.errors import PubSubError
+    from pubsub_cluster.base.errors import PubSubError
     from pubsub_cluster.pipeline.stream import QueryFailed
 
     logging.getLogger("py4j").addHandler(logging.NullHandler())  # it would print the traceback as well

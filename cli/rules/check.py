@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
     cluster_options,
@@ -32,8 +34,6 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -130,7 +130,7 @@ def _read_candidates(
     subject: str, dialect: str | None, schema: Schema, limits: Limits, as_json: bool
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
-    from pubsub_cluster.client.changes import expression_json
+    from pubsub_cluster.api.changes import expression_json
     from pubsub_cluster.language.subscription import window_given
     from pubsub_cluster.preview.run import Candidate
     from pubsub_cluster.readers import BadLine, SubscriptionReader

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.inputs import options_for, print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import logsource_table
-from pubsub_cluster.language.errors import PubSubError
 
 if TYPE_CHECKING:
     from pubsub_cluster.sigma_rules.rules import Rule
@@ -32,10 +32,10 @@ def expected_costs(rules: Sequence[Rule], sample: EventSample | None) -> list[fl
     sample : EventSample, optional
         See `pubsub_cluster.tuner.planner.subscription_cost.subscription_costs`.
     """
-    from pubsub_cluster.coordinator.subscriptions.registry import Registry
-    from pubsub_cluster.language.limits import DEFAULT_LIMITS
+    from pubsub_cluster.base.limits import DEFAULT_LIMITS
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
     from pubsub_cluster.language.syntax.json_form import expression_to_json
+    from pubsub_cluster.registry.registry import Registry
     from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
     from pubsub_cluster.tuner.planner.subscription_cost import subscription_costs
 

@@ -137,8 +137,8 @@ def _names_cluster() -> bool:
 
 def _is_expression(text: str, dialect: str | None) -> bool:
     """Return whether RULE is an expression, possibly mistyped, rather than an id."""
+    from pubsub_cluster.base.errors import PubSubError
     from pubsub_cluster.cli.common import parse_expression
-    from pubsub_cluster.language.errors import PubSubError
     from pubsub_cluster.language.syntax.json_form import expression_from_any
     from pubsub_cluster.language.syntax.text_lexer import BARE_NAME
 
@@ -162,8 +162,8 @@ def _source(
     is_needed: bool,
 ) -> Iterator[Source | None]:
     """Give the rules of the files, else the cluster's subscriptions if they are needed."""
+    from pubsub_cluster.base.errors import ClusterError
     from pubsub_cluster.cli.rules.explain_sources import ClusterSource, RuleSource
-    from pubsub_cluster.language.errors import ClusterError
 
     if rule_paths:
         yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect))
@@ -204,7 +204,7 @@ def read_event(form: EventForm, source: str, line: int | None, options: ReadOpti
     EventError
         There is no such line, or it is no event.
     """
-    from pubsub_cluster.language.errors import EventError
+    from pubsub_cluster.base.errors import EventError
     from pubsub_cluster.readers import BadLine, Reader
 
     errors: list[BadLine] = []

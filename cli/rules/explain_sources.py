@@ -8,9 +8,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
+from pubsub_cluster.base.errors import ForbiddenError
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.rules.sigma_options import logsource_table
-from pubsub_cluster.language.errors import ForbiddenError
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -115,7 +115,7 @@ class RuleSource:
         UnknownIdError
             There is none.
         """
-        from pubsub_cluster.language.errors import UnknownIdError
+        from pubsub_cluster.base.errors import UnknownIdError
         from pubsub_cluster.language.values import fold
 
         rules, wanted = self._book.rules, fold(name)
@@ -182,7 +182,7 @@ class ClusterSource:
         UnknownIdError
             There is none.
         """
-        from pubsub_cluster.language.errors import PubSubError, UnknownIdError
+        from pubsub_cluster.base.errors import PubSubError, UnknownIdError
 
         found = self._client.describe_many([name], expressions=True)[0]
         if isinstance(found, UnknownIdError):
@@ -213,7 +213,7 @@ class ClusterSource:
         ]
 
     def _expression(self, written: Any) -> Expression:
-        from pubsub_cluster.language.limits import Limits
+        from pubsub_cluster.base.limits import Limits
         from pubsub_cluster.language.syntax.json_form import expression_from_json
         from pubsub_cluster.language.syntax.text_form import parse_text
 

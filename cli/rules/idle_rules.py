@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines

@@ -100,7 +100,7 @@ def read_rules(
     dialect: str | None = None,
 ) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
-    from pubsub_cluster.language.errors import StartError
+    from pubsub_cluster.base.errors import StartError
     from pubsub_cluster.sigma_rules.detection.rules import is_sigma, read_book
 
     if schema_file is not None and any(map(is_sigma, paths)):

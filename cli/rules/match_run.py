@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import groupby
 
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.inputs import print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
 from pubsub_cluster.cli.rules.idle_rules import IdleRules
-from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.logs.exports import advice
 from pubsub_cluster.readers.logs.origin import has_origin

@@ -12,10 +12,10 @@ from typing import Annotated
 import msgspec
 import zmq
 
-from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.access import Role
+from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 from pubsub_cluster.shm.files.packed_file import write_atomically
 from pubsub_cluster.system.fault_points import fault_point
 

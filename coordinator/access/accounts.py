@@ -14,6 +14,9 @@ from typing import Any
 import msgspec
 import zmq
 
+from pubsub_cluster.base.errors import CallerError, DuplicateIdError, LimitError, UnknownIdError
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.tenants import check_label, qualified
 from pubsub_cluster.coordinator.access.account_file import (
     Account,
     create_server_key,
@@ -21,9 +24,6 @@ from pubsub_cluster.coordinator.access.account_file import (
     read_server_key,
     write_accounts,
 )
-from pubsub_cluster.language.errors import CallerError, DuplicateIdError, LimitError, UnknownIdError
-from pubsub_cluster.language.limits import INT64_MAX
-from pubsub_cluster.language.tenants import check_label, qualified
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.access import QUOTAS, Role
 

@@ -11,12 +11,12 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from pubsub_cluster.base.errors import AuthenticationError, PubSubError
+from pubsub_cluster.base.tenants import Scope, check_label
 from pubsub_cluster.coordinator.access.accounts import Accounts, is_expired
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal, authorise, request_type
 from pubsub_cluster.coordinator.transport.peers import KEY, LOCAL, OPEN_TCP, TOKEN, split_identity
-from pubsub_cluster.language.errors import AuthenticationError, PubSubError
-from pubsub_cluster.language.tenants import Scope, check_label
 from pubsub_cluster.protocol.messages import Message, PublishRequest
 
 PUBLISHERS_MAX = 4_096

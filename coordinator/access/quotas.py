@@ -6,13 +6,13 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
+from pubsub_cluster.base.errors import QuotaError
+from pubsub_cluster.base.tenants import Scope, tenant_of, unqualified
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.delivery.durable.queues import Queues
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import QuotaError
-from pubsub_cluster.language.tenants import Scope, tenant_of, unqualified
 from pubsub_cluster.protocol.access import QUOTAS
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.files.change_groups import UNSUBSCRIBE, Change
 

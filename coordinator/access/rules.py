@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from pubsub_cluster.language.errors import ForbiddenError
-from pubsub_cluster.language.tenants import DEFAULT_SCOPE, Scope, qualified
+from pubsub_cluster.base.errors import ForbiddenError
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified
 from pubsub_cluster.protocol.access import Role
 from pubsub_cluster.protocol.messages import Op
 

@@ -8,16 +8,16 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.base.errors import CallerError, ForbiddenError
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, qualified, unqualified
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import Principal
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.subscriptions.staging import Answer
-from pubsub_cluster.language.errors import CallerError, ForbiddenError
 from pubsub_cluster.language.subscription import DEFAULT_OWNER
-from pubsub_cluster.language.tenants import DEFAULT_SCOPE, MARK, qualified, unqualified
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.staging import Answer
 from pubsub_cluster.shm.files.change_groups import Change
 
 

@@ -10,13 +10,13 @@ import time
 from collections import deque
 from typing import Any, TypeVar
 
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History
 from pubsub_cluster.coordinator.activity.tail import Tail
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.limits import INT64_MAX
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
 from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
 MARKS_MAX = 1_000

@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.notifications.notifications import Merged
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.shm.catalogue import CatalogueReader
 

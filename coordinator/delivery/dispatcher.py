@@ -14,6 +14,8 @@ from typing import Any, TypeAlias
 import numpy as np
 import orjson
 
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.multicast.sender import GroupLocator, Multicast
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.listeners import (
@@ -31,8 +33,6 @@ from pubsub_cluster.coordinator.notifications.notifications import (
 )
 from pubsub_cluster.coordinator.notifications.pushes import Runs, Source, stream_pushes
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, prefix_of, tenant_of, unqualified
 from pubsub_cluster.protocol.messages import Buffer, bulk_frames, notify_frames
 from pubsub_cluster.protocol.pushes import Push, columns_of, encode_push
 from pubsub_cluster.shm.catalogue import CatalogueReader

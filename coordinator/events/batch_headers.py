@@ -14,8 +14,8 @@ from typing import Any
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES, check_buffers, check_header
 from pubsub_cluster.protocol.messages import Buffer, unpacked
 from pubsub_cluster.shm.buffers.slab import ChunkHead, chunk_head

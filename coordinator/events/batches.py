@@ -12,6 +12,8 @@ from functools import partial
 import msgspec
 import orjson
 
+from pubsub_cluster.base.errors import BusyError, LimitError, PubSubError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
@@ -25,12 +27,10 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     tenant_fields,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
-from pubsub_cluster.coordinator.storage.clock import Clock
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
-from pubsub_cluster.language.errors import BusyError, LimitError, PubSubError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Answer
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.buffers import results
 from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueWriter

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import Scope, qualified
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.events.fingerprint import fingerprint
 from pubsub_cluster.coordinator.events.publish_queue import Publication
-from pubsub_cluster.coordinator.storage.clock import Clock, check_timestamp
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.tenants import Scope, qualified
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Answer, PublishRequest
+from pubsub_cluster.registry.clock import Clock, check_timestamp
 
 ANSWERS: dict[Any, Answer] = {answer.value: answer for answer in Answer}
 SENDERS_MAX = 4_096

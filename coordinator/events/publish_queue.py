@@ -22,9 +22,9 @@ import msgspec
 import numpy as np
 import orjson
 
+from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_key
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape
-from pubsub_cluster.language.errors import BusyError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_key
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD
 from pubsub_cluster.protocol.messages import Answer, Buffer
 
@@ -32,7 +32,7 @@ SMALL_EVENTS_MAX = 64
 SMALL_SIZE_BYTES_MAX = 64 << 10
 GROUP_EVENTS_MAX = 512
 GROUP_COLUMNS_VALUES_MAX = 384 << 10
-"""Also applies to one publication, since clients may coalesce too (`client.batches.coalescing`)."""
+"""Also applies to one publication, since clients may coalesce too (`client.coalescing`)."""
 WAITING_MAX = 4_096
 WAITING_SIZE_BYTES_MAX = 32 << 20
 OWN_SHARE = 0.5  # fraction of both limits open to a publisher that is already queued

@@ -17,13 +17,13 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.base.errors import BusyError, ClusterError
+from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication
 from pubsub_cluster.coordinator.transport.backend import RETAINER, Backend
 from pubsub_cluster.coordinator.watchdog import Watched
-from pubsub_cluster.language.errors import BusyError, ClusterError
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.tenants import tenant_of
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.workers.retained import messages as wire
 

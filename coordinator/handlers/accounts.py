@@ -6,13 +6,13 @@ import logging
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.transport.frontend import Frontend
-from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.protocol.access import QUOTAS
 
 log = logging.getLogger("pubsub_cluster.coordinator")

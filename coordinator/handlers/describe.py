@@ -11,19 +11,19 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, unqualified
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
-from pubsub_cluster.language.limits import INT64_MAX
-from pubsub_cluster.language.tenants import DEFAULT_SCOPE, Scope, qualified, unqualified
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
     LISTED_MAX,
     LISTED_SIZE_BYTES_MAX,
 )
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ROWS_PER_PAGE_MAX = 1 << 16

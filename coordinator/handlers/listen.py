@@ -6,14 +6,14 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.notifications.listeners import stream_of
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.tenants import DEFAULT_SCOPE
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.access import Role
 from pubsub_cluster.protocol.messages import MISSED_MAX, Message, Op

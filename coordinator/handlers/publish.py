@@ -15,6 +15,8 @@ from dataclasses import dataclass
 
 import msgspec
 
+from pubsub_cluster.base.errors import BusyError, PoisonBatchError, PubSubError, StoreError
+from pubsub_cluster.base.tenants import Scope, tenant_key
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.events.batches import BatchService, plan_of
@@ -27,12 +29,10 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
-from pubsub_cluster.language.errors import BusyError, PoisonBatchError, PubSubError, StoreError
-from pubsub_cluster.language.tenants import Scope, tenant_key
 from pubsub_cluster.protocol.messages import PublishRequest
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.workers.messages import OneEvent, Sharing, Source
 
 SHARED_SCAN_BYTES_MIN = 32 << 10  # below this, waiting for another shard takes longer than scanning

@@ -13,13 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pubsub_cluster.coordinator.access.rules import Principal
-from pubsub_cluster.coordinator.delivery.durable.figures import describe
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
-from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
-from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     BusyError,
     CallerError,
     ForbiddenError,
@@ -27,8 +21,14 @@ from pubsub_cluster.language.errors import (
     StoreError,
     UnknownQueueError,
 )
-from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.tenants import Scope, check_label, qualified
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import Scope, check_label, qualified
+from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.delivery.durable.figures import describe
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Buffer, Message, Op
 from pubsub_cluster.protocol.queues import (

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from pubsub_cluster.base.errors import ProtocolError, PubSubError, StoreError
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.errors import ProtocolError, PubSubError, StoreError
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, WINDOW_DEFAULT, WINDOW_MAX, Buffer
 
 SHOWN_MAX = 100

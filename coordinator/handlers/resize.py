@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError
 from pubsub_cluster.coordinator.config import WORKERS_MAX
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError
 
 
 def resize(resources: Resources, scheduler: Scheduler, carry_out: CarryOut, header: dict[str, Any]) -> None:

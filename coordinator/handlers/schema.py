@@ -12,16 +12,16 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, SendWorker
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import Backend
-from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.schema.extensions import RULES, extended
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 

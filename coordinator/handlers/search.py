@@ -13,13 +13,13 @@ from typing import Any
 import msgspec
 import orjson
 
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.tenants import Scope, unqualified
 from pubsub_cluster.coordinator.handlers.describe import written_expression
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.limits import INT64_MAX
-from pubsub_cluster.language.tenants import Scope, unqualified
 from pubsub_cluster.protocol.messages import LISTED_MAX, LISTED_SIZE_BYTES_MAX, SEARCH_LENGTH_MAX
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ROWS_PER_STEP_MAX = 1 << 16

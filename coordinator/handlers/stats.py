@@ -7,13 +7,13 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.errors import ProtocolError, UnknownIdError
+from pubsub_cluster.base.tenants import Scope, qualified
 from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import ProtocolError, UnknownIdError
-from pubsub_cluster.language.tenants import Scope, qualified
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 MICROSECONDS = 1_000_000

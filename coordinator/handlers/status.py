@@ -11,12 +11,12 @@ import psutil
 
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import PROTOCOL_VERSION
 from pubsub_cluster.protocol.multipart import REQUESTS_MAX
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.segments.lease import LEASE_KIND
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, parse_name
 from pubsub_cluster.system.process import pid_namespace

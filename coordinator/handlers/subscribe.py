@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified, tenant_of
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import Principal
@@ -16,12 +17,11 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, qualified, tenant_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.histogram import LatencyHistogram
 
 NOT_KEPT = ("store_failed", "cluster_error")  # transient errors are not cached

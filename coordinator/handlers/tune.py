@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
@@ -13,7 +14,6 @@ from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
-from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import TUNE_ACTIONS
 
 

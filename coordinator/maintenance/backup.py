@@ -18,19 +18,14 @@ import msgspec
 import numpy as np
 import orjson
 
+from pubsub_cluster.base.errors import LimitError, StartError, StoreError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.change_log_format import LogState, Row, insert_rows
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, kept_groups
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
-from pubsub_cluster.coordinator.storage.snapshots import (
-    RESTORE_FILE,
-    SNAPSHOT_DIR,
-    SNAPSHOT_PATTERN,
-    SnapshotInfo,
-    write_snapshot,
-)
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     SQLITE_ERRORS,
     read_state,
@@ -39,11 +34,16 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX as STATISTICS_PREFIX
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import LimitError, StartError, StoreError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import (
+    RESTORE_FILE,
+    SNAPSHOT_DIR,
+    SNAPSHOT_PATTERN,
+    SnapshotInfo,
+    write_snapshot,
+)
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.store import rows_for

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import (
     ACCOUNTS_FILE,
     read_accounts,
     read_server_key,
     write_accounts,
 )
-from pubsub_cluster.coordinator.storage.checked_json import CHECKSUM_KEY
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE, Settings, write_settings
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.shm.files.checked_json import CHECKSUM_KEY
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 

@@ -11,21 +11,21 @@ from pathlib import Path
 
 import msgspec
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows
-from pubsub_cluster.coordinator.storage.checked_json import decode_checked
 from pubsub_cluster.coordinator.storage.poison_file import POISON_DIR, POISON_PATTERN, read_poison_file
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
-from pubsub_cluster.coordinator.storage.snapshots import SNAPSHOT_DIR, SNAPSHOT_KIND, SNAPSHOT_PATTERN
 from pubsub_cluster.coordinator.storage.sqlite_checks import check_structure, read_state
 from pubsub_cluster.coordinator.storage.statistics_file import STATISTICS_PATTERN
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, read_marks
-from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.protocol.paths import FACTS_FILE
+from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR, SNAPSHOT_KIND, SNAPSHOT_PATTERN
+from pubsub_cluster.shm.files.checked_json import decode_checked
 from pubsub_cluster.shm.files.packed_file import opened
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE, read_marks
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 
 EXAMPLES_MAX = 8

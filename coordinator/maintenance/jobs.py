@@ -23,18 +23,7 @@ from typing import IO, Any
 import msgspec
 import orjson
 
-from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.maintenance.backup import exchange
-from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
-from pubsub_cluster.coordinator.maintenance.damage import DamageReport
-from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
-from pubsub_cluster.coordinator.resources import Resources
-from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
-from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot, remove_foreign
-from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     BusyError,
     ProtocolError,
     PubSubError,
@@ -43,7 +32,18 @@ from pubsub_cluster.language.errors import (
     StoreError,
     error_from_dict,
 )
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.maintenance.backup import exchange
+from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
+from pubsub_cluster.coordinator.maintenance.damage import DamageReport
+from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
+from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
+from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import newest_snapshot, remove_foreign
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from pubsub_cluster.system.child_process import child_command, child_environment, lower_child_priority
 from pubsub_cluster.system.entry_points import MAINTENANCE_MODULE, VERIFIER_MODULE

@@ -20,14 +20,14 @@ from typing import Any
 import numpy as np
 import orjson
 
+from pubsub_cluster.base.errors import PubSubError, StartError, StoreError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import replace_changes
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.storage.snapshots import SnapshotInfo, write_snapshot
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import SnapshotInfo, write_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue

@@ -19,15 +19,15 @@ from typing import Any
 import msgspec
 import orjson
 
+from pubsub_cluster.base.errors import PubSubError, StoreError
 from pubsub_cluster.coordinator.maintenance import backup
 from pubsub_cluster.coordinator.maintenance.damage import EXAMPLES_MAX, find_damage
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, compact, live_changes
-from pubsub_cluster.coordinator.storage.snapshots import SnapshotInfo, oldest_version, write_snapshot
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
 from pubsub_cluster.coordinator.storage.sqlite_file import BUSY_TIMEOUT_S
 from pubsub_cluster.coordinator.storage.statistics_file import copy_statistics
-from pubsub_cluster.language.errors import PubSubError, StoreError
+from pubsub_cluster.registry.snapshots import SnapshotInfo, oldest_version, write_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX

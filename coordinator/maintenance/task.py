@@ -19,7 +19,7 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     ----------
     kind : str
         ``snapshot``, ``check``, ``backup``, ``restore``, ``statistics``; ``verify`` is for
-        `pubsub_cluster.verification`.
+        `pubsub_cluster._verification`.
     data_dir, path : str
         `path` is the backup or statistics file.
     lineage, schema : str

@@ -9,8 +9,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.coordinator.notifications.listeners import NO_OWNER, Listeners
-from pubsub_cluster.language.arrays import I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RADIX_SORT_MIN = 256

@@ -13,9 +13,9 @@ from itertools import accumulate, chain, pairwise
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch, stable_order
 from pubsub_cluster.coordinator.notifications.rows import owner_names
-from pubsub_cluster.language.arrays import I8
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX
 from pubsub_cluster.protocol.pushes import MATCH, NOTIFICATION, Push
 from pubsub_cluster.shm.catalogue import CatalogueReader

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.protocol.blocks import Row
 from pubsub_cluster.protocol.pushes import grouped, split_text
 from pubsub_cluster.shm.catalogue import CatalogueReader

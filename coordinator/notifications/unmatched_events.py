@@ -13,8 +13,8 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.coordinator.notifications.listeners import Listener
-from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.protocol.messages import UNMATCHED, Buffer, notify_frames
 
 UNMATCHED_LISTENERS_MAX = 16

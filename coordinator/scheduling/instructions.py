@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.workers import messages as wire
 
 

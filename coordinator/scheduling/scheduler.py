@@ -24,6 +24,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from pubsub_cluster.base.errors import PoisonBatchError, PubSubError
 from pubsub_cluster.coordinator.config import DOUBLINGS_MAX, TASKS_PER_WORKER_MAX
 from pubsub_cluster.coordinator.scheduling.generations import Generation, Generations
 from pubsub_cluster.coordinator.scheduling.instructions import (
@@ -38,7 +39,6 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     WorkerGone,
 )
 from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, PoolManager, TaskAttempt, Work, Worker
-from pubsub_cluster.language.errors import PoisonBatchError, PubSubError
 from pubsub_cluster.workers import messages as wire
 
 KILLS_PER_TASK_MAX = 2

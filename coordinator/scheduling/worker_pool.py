@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
-from pubsub_cluster.language.errors import BusyError, PubSubError
 from pubsub_cluster.workers.messages import Counts, Scan, Sharing, Source
 
 HISTORY_LENGTH = 64

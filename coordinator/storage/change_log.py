@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.change_log_format import (
     READABLE_FORMATS,
     LogState,
@@ -37,8 +38,6 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     write_state,
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks, read_marks
-from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.files.change_groups import (
     SUBSCRIBE,
     UNSUBSCRIBE,
@@ -47,6 +46,7 @@ from pubsub_cluster.shm.files.change_groups import (
     decode_changes,
     encode_changes,
 )
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
 STORE_FILE = "catalogue.sqlite"

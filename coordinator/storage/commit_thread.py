@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 
 RETRY_S = 0.5
 Work = TypeVar("Work")

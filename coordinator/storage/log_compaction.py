@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.coordinator.storage.change_log_format import (
     Damage,
     LogState,
@@ -33,7 +34,6 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     write_state,
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
-from pubsub_cluster.language.arrays import I8, U8
 from pubsub_cluster.shm.files.change_groups import (
     GROUP_CHANGES,
     UNSUBSCRIBE,

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 from pubsub_cluster.shm.files.packed_file import write_atomically
 
 POISON_DIR = "poison"

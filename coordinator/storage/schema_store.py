@@ -10,9 +10,9 @@ from dataclasses import replace
 
 import orjson
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.extensions import is_extension
 

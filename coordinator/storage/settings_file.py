@@ -11,9 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistics
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 from pubsub_cluster.shm.files.packed_file import write_atomically
 from pubsub_cluster.tuner.messages import FrozenTable
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.commit_thread import RETRY_S
 from pubsub_cluster.coordinator.storage.reserve import Reserve
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
@@ -23,7 +24,6 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     write_meta,
 )
 from pubsub_cluster.coordinator.storage.store_health import StoreHealth
-from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.system.file_lock import file_lock
 
 BUSY_TIMEOUT_S = 5.0

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, opened, put_in_place
 from pubsub_cluster.tuner.messages import STATISTICS_FILE, STATISTICS_FORMAT, STATISTICS_KIND

@@ -7,7 +7,7 @@ import math
 import time
 from typing import Any
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.system.log_setup import event
 
 LOG_INTERVAL_S = 10.0

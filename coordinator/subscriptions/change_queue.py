@@ -17,17 +17,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from pubsub_cluster.coordinator.events.retained import RetainedService
-from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
-from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
-from pubsub_cluster.coordinator.subscriptions.backpressure import Backpressure
-from pubsub_cluster.coordinator.subscriptions.compiler import Compilation, Compiler
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.subscriptions.staging import Pace
-from pubsub_cluster.coordinator.throttle import Throttle
-from pubsub_cluster.coordinator.transport.reply_cache import defect
-from pubsub_cluster.language.budget import NotQuick
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.budget import NotQuick
+from pubsub_cluster.base.errors import (
     BusyError,
     DuplicateIdError,
     LimitError,
@@ -36,10 +27,19 @@ from pubsub_cluster.language.errors import (
     StoreError,
     UnknownIdError,
 )
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
+from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
+from pubsub_cluster.coordinator.subscriptions.backpressure import Backpressure
+from pubsub_cluster.coordinator.subscriptions.compiler import Compilation, Compiler
+from pubsub_cluster.coordinator.throttle import Throttle
+from pubsub_cluster.coordinator.transport.reply_cache import defect
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.staging import Pace
 from pubsub_cluster.shm.files.change_groups import Change
 
 SLICE_S = 0.0025  # target staging time per slice; applying it takes about as long

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 import msgspec
 
+from pubsub_cluster.base.errors import ClusterError, error_from_dict
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.subscriptions.compiler_process import CPU_S_MAX, READY, Job, Outcome
 from pubsub_cluster.coordinator.transport.backend import COMPILER, Backend
 from pubsub_cluster.coordinator.watchdog import Watched
-from pubsub_cluster.language.errors import ClusterError, error_from_dict
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 

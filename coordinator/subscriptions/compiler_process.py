@@ -14,8 +14,8 @@ from typing import Any, NoReturn
 import msgspec
 import zmq
 
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import compile_within_budget

@@ -10,10 +10,10 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from pubsub_cluster.base.errors import ExpressionError, ProtocolError, StartError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.config import ENGINE_SUBSCRIPTIONS_MAX, LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.language.compiler.denormalise import expression_of
-from pubsub_cluster.language.errors import ExpressionError, ProtocolError, StartError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
@@ -23,7 +23,7 @@ from pubsub_cluster.system.entry_points import engine_plugin
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from pubsub_cluster.coordinator.subscriptions.registry import Registry
+    from pubsub_cluster.registry.registry import Registry
 
 
 class SupportedReader(ExpressionReader):

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.arrays import I4
-from pubsub_cluster.language.errors import BusyError
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 CACHE_SIZE_BYTES_MAX = 512 << 20

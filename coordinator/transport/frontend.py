@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 import msgspec
 import zmq
 
+from pubsub_cluster.base.errors import ProtocolError, PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
 from pubsub_cluster.coordinator.transport.peers import (
     KEY,
@@ -34,8 +36,6 @@ from pubsub_cluster.coordinator.transport.sockets import (
     receive,
 )
 from pubsub_cluster.coordinator.transport.zap import KeyChecker
-from pubsub_cluster.language.errors import ProtocolError, PubSubError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import (
     FRAME_SLACK_BYTES,

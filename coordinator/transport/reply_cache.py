@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import ClusterError, ProtocolError, PubSubError
+from pubsub_cluster.base.errors import ClusterError, ProtocolError, PubSubError
 from pubsub_cluster.protocol.messages import MAGIC, Buffer, error_frames, reply_frames, unpacked
 
 Key: TypeAlias = tuple[str, ...]

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 import zmq
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate, listening_descriptors
-from pubsub_cluster.language.errors import StartError
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
 

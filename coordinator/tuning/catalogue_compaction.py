@@ -16,11 +16,11 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.coordinator.scheduling.instructions import Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.throttle import Throttle
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.copy import Renumbered
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy

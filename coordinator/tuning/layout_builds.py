@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.base.errors import error_from_dict
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
 from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupingInput, GroupManager
@@ -17,13 +18,12 @@ from pubsub_cluster.coordinator.events.publish_queue import joined
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState
-from pubsub_cluster.language.errors import error_from_dict
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.memory import release_memory

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.workers.messages import AttributeLookup, Observed
 
 KINDS = 3

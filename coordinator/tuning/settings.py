@@ -9,6 +9,8 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.config import ClusterConfig, check_bounds
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT, GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
@@ -17,8 +19,6 @@ from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistic
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
-from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError, StoreError
-from pubsub_cluster.language.limits import INT64_MAX
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds, Tune
 
 THRESHOLDS = ("bm_max", "b_min", "rp_min")

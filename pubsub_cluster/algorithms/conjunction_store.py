@@ -13,7 +13,7 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 
 NO_OWNER = -1
 """The owner of a free id."""

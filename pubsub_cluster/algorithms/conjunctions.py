@@ -20,7 +20,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.dimensions import Dimensions, unsupported_reason
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.predicate import Predicate, PredicateKind

@@ -11,10 +11,10 @@ from typing import NamedTuple, NoReturn, Protocol, TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.language.schema import Schema
 
 WHY_COMPUTED = "ANY, ALL, IS, WITHIN, array positions and arithmetic need the default engine"

@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I2, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I2, I4, I8, U8
 
 Numeric: TypeAlias = npt.NDArray[Any]
 """An array of any numeric type; the kernel is compiled once per type."""

@@ -14,7 +14,7 @@ first free block of capacity 2**k to 2**(k + 1) - 1, whose first word points to 
 from __future__ import annotations
 
 from pubsub_cluster.algorithms.kernel_types import ListArrays
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 CLASSES = 31

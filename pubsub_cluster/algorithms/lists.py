@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.list_kernels import CLASSES, lay_out, push_all, remove_all
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 POOL_MAX = np.iinfo(np.int32).max
 POOL_LEAST = 1 << 10

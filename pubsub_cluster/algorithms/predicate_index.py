@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS, forget, intern, known_until, satisfied_by
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 ARENA_LEAST = 64
 

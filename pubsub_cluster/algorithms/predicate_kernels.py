@@ -15,7 +15,7 @@ high-water mark. Reference implementations are in `predicate_reference`.
 from __future__ import annotations
 
 from pubsub_cluster.algorithms.kernel_types import PredicateArrays
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COMPARISONS = 6

@@ -9,7 +9,7 @@ from pubsub_cluster.algorithms.naive import Naive
 from pubsub_cluster.algorithms.riabov import entries as riabov
 from pubsub_cluster.algorithms.rr4089 import entries as rr4089
 from pubsub_cluster.algorithms.topss import entries as topss
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 MATCHERS: dict[str, Entry] = {

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 
 def matched_rows(values: F8, room: int, match_row: Callable[[F8, I8], int]) -> tuple[I8, I8]:

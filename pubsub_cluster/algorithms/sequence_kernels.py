@@ -13,7 +13,7 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.algorithms.kernel_types import SequenceArrays
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 _SEED = np.uint64(0xCBF29CE484222325)

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.sequence_kernels import add_all, enter_all
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 
 SLOTS_LEAST = 16
 

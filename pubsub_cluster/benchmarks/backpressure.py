@@ -24,7 +24,7 @@ from pubsub_cluster.benchmarks.open_loop import for_seconds
 from pubsub_cluster.benchmarks.timeline_report import Report, add_options
 from pubsub_cluster.client import Client
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 
 WORKLOAD, SEED = "W0", 1
 CAPACITY_PASSES, CAPACITY_PASS_S = 3, 1.5

@@ -53,7 +53,7 @@ from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
 from pubsub_cluster.client import Client
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 CSV = "churn"
 RATE = 20_500  # the target and a little: who offers just that measures a few less

@@ -20,7 +20,7 @@ from pubsub_cluster.benchmarks.cluster_level import expressions
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX
 
 PROCESSES = 2

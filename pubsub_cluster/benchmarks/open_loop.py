@@ -12,7 +12,7 @@ import numpy as np
 
 from pubsub_cluster.benchmarks.cluster_level import START_S, punctual
 from pubsub_cluster.client import Client
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 
 def publish_on_schedule(

@@ -31,7 +31,7 @@ from pubsub_cluster.benchmarks.levels import load
 from pubsub_cluster.benchmarks.pipeline_statistics import check, write_events
 from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.build.statistics import count_files
 from pubsub_cluster.pipeline.match import match_events, match_files

@@ -25,7 +25,7 @@ from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved, ratio
 from pubsub_cluster.benchmarks.rivals import BASELINES, BaselineRun, make_baseline
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 BATCH = 1_000
 SAMPLE_FIRST = 1 << 30  # the tuner's events are others than the timed ones

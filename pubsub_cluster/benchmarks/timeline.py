@@ -13,7 +13,7 @@ import numpy as np
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.client import Client
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 INTERVAL_S = 1.0
 TIMEOUT_S = 120.0

@@ -31,7 +31,7 @@ from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.benchmarks.workloads.htree import HTree
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.workers.calibration.measure import measure_steps
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
-from pubsub_cluster.client.changes import (
+from pubsub_cluster.api.changes import (
     ITEMS_PER_REQUEST,
     Subscription,
     encode_item,
@@ -22,10 +22,10 @@ from pubsub_cluster.client.changes import (
     subscription_from,
     with_restart_remedy,
 )
-from pubsub_cluster.client.reporting import report_findings
+from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
     ProtocolError,

@@ -17,7 +17,7 @@ import msgspec
 
 from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener, NotificationQueue
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.language.errors import ClusterError
+from pubsub_cluster.base.errors import ClusterError
 
 KEYS_MAX = 65_536
 """Number of recent notification keys kept for deduplication."""

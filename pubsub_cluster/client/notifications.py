@@ -11,9 +11,9 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.language.errors import CallerError, ProtocolError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, qualified
+from pubsub_cluster.base.errors import CallerError, ProtocolError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, Message
 from pubsub_cluster.protocol.multicast import Entries, Record

@@ -10,9 +10,7 @@ from typing import Any, Self
 
 import orjson
 
-from pubsub_cluster.client.batches.splitting import split_batch
-from pubsub_cluster.client.catalogue import Listed
-from pubsub_cluster.client.changes import (
+from pubsub_cluster.api.changes import (
     KEEP,
     Keep,
     Subscription,
@@ -20,11 +18,13 @@ from pubsub_cluster.client.changes import (
     expression_json,
     subscription_from,
 )
-from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.client.reporting import report_findings
-from pubsub_cluster.client.timestamp_units import UnitCheck
-from pubsub_cluster.coordinator.storage.clock import Clock
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.api.reporting import report_findings
+from pubsub_cluster.api.splitting import split_batch
+from pubsub_cluster.api.timestamp_units import UnitCheck
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import (
     Event,
@@ -41,8 +41,6 @@ from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Explanation, Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.explain import explain
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
@@ -53,6 +51,8 @@ from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.batch.recent import decode_sample
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
+from pubsub_cluster.registry.clock import Clock
+from pubsub_cluster.registry.registry import Registry
 
 PRIVATE_ROWS_MAX = 1 << 20
 _NOT_PICKLED = frozenset({"_locks", "_table", "_matcher", "_units", "_clock"})

@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 import time
 
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.embedded.interpreter import MatchedRows
 from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.embedded.visible import VisibleEngine
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import LimitError, PubSubError
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.tuner.builder import build_layout

@@ -9,20 +9,20 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 import numpy as np
 
-from pubsub_cluster.client.batches.encoding import payload_of
-from pubsub_cluster.client.batches.splitting import is_splittable, joined_matches, split_batch
-from pubsub_cluster.client.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
-from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.client.reporting import report_refused
-from pubsub_cluster.coordinator.storage.clock import check_timestamp
+from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
+from pubsub_cluster.api.encoding import payload_of
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.api.reporting import report_refused
+from pubsub_cluster.api.splitting import is_splittable, joined_matches, split_batch
+from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.language.limits import INT64_MAX, Limits
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.payload import document_from_dict
 from pubsub_cluster.protocol.batch.python_values import fields_of
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Fields
+from pubsub_cluster.registry.clock import check_timestamp
 
 Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str | Any  # or what `fields_of` reads
 T = TypeVar("T")

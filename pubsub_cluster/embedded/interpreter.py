@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.embedded.table import SubscriptionTable
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.errors import EventError
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.protocol.batch import Payload

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import NoReturn
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 FORK_WAIT_S_MAX = 60.0
 """Without a limit, a signal handler that forks would wait for the very call that it interrupted."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.embedded.interpreter import Interpreter, MatchedRows
 from pubsub_cluster.embedded.policy import INFORMED_EVENTS
 from pubsub_cluster.embedded.table import SubscriptionTable
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.recent import RecentEvents

@@ -10,19 +10,19 @@ from typing import Any, NamedTuple, TypeGuard
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.subscriptions.staging import Answer
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.errors import LimitError, PubSubError, SegmentError, StartError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.sources import Sources
-from pubsub_cluster.language.arrays import I4
-from pubsub_cluster.language.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.staging import Answer
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import GONE, copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy

@@ -6,8 +6,8 @@ import dataclasses
 
 import numpy as np
 
-from pubsub_cluster.language.errors import EventError, LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import EventError, LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader

@@ -33,7 +33,7 @@ from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 STATIC_DIR = Path(__file__).parent / "console" / "static"
 _PROBLEM = {

@@ -11,7 +11,7 @@ import secrets
 import time
 from pathlib import Path
 
-from pubsub_cluster.language.errors import AuthenticationError
+from pubsub_cluster.base.errors import AuthenticationError
 from pubsub_cluster.protocol.access import token_hash
 
 LINK_VALID_S = 3_600.0

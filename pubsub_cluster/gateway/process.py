@@ -14,7 +14,7 @@ from pathlib import Path
 
 from prometheus_client import disable_created_metrics
 
-from pubsub_cluster.language.user_warnings import PubSubWarning
+from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import tie_to_parent
 

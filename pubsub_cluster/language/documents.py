@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.language.limits import INT64_MIN
+from pubsub_cluster.base.limits import INT64_MIN
 
 WIDE_INTEGER_EXTENSION = 1
 """MessagePack extension type of an integer beyond 64 bits, written in ASCII decimal."""

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from typing import Any, TypeAlias
 
-from pubsub_cluster.language.deadline import check_deadline
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.expression import Path, full_name, relative
-from pubsub_cluster.language.raw_batch import Value
+from pubsub_cluster.protocol.batch.raw_batch import Value
 
 Node: TypeAlias = "Value | list[Node] | dict[str, list[Node]] | None"
 

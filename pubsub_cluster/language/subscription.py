@@ -11,17 +11,17 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.budget import Budget
+from pubsub_cluster.base.budget import Budget
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, ConjunctionCompiler
-from pubsub_cluster.language.errors import ExpressionError, WindowError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.base.errors import ExpressionError, WindowError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.language.tenants import MARK, restricted, tenant_of
+from pubsub_cluster.base.tenants import MARK, restricted, tenant_of
 
 DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction

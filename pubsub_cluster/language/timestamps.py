@@ -11,7 +11,7 @@ import re
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Any, Final
 
-from pubsub_cluster.language.errors import WindowError
+from pubsub_cluster.base.errors import WindowError
 
 _RFC_3339: Final = re.compile(
     r"([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2}):([0-9]{2})(?:\.([0-9]+))?"

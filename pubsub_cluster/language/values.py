@@ -19,9 +19,9 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import CallerError, ExpressionError, LimitError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.tenants import unqualified
+from pubsub_cluster.base.errors import CallerError, ExpressionError, LimitError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.base.tenants import unqualified
 
 _TWO_63 = 2.0**63
 

@@ -12,7 +12,7 @@ from pyspark.sql import Column, DataFrame, Observation
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of

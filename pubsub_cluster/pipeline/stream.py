@@ -22,7 +22,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql.streaming.query import StreamingQuery
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.match import match_input, needs_of

@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import And, Or
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.profile import EventProfile, names_in

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.protocol.messages import Buffer
 
 

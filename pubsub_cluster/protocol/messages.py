@@ -14,8 +14,8 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import ProtocolError, PubSubError
-from pubsub_cluster.language.tenants import MARK
+from pubsub_cluster.base.errors import ProtocolError, PubSubError
+from pubsub_cluster.base.tenants import MARK
 
 MAGIC = b"PSC1"
 PROTOCOL_VERSION = 1

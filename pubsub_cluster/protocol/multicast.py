@@ -23,7 +23,7 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.base.errors import ProtocolError
 
 FRAME = struct.Struct("<QIIIi")
 """Before a record in a ring: position, size in bytes, checksum, generation of groups, group."""

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.protocol.messages import (
     ERROR,
     FRAME_COUNT_MAX,

@@ -13,7 +13,7 @@ import os
 import stat
 from pathlib import Path
 
-from pubsub_cluster.language.errors import CallerError, StartError
+from pubsub_cluster.base.errors import CallerError, StartError
 
 DATA_DIR_VARIABLE = "PUBSUB_CLUSTER_DATA"
 CLIENT_SOCKET_NAME = "client.sock"

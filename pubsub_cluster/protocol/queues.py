@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec import Meta
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 RECEIVE_DEFAULT, RECEIVE_MAX = 100, 10_000
 LEASE_S_DEFAULT = 30.0

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from urllib.parse import urlsplit
 
-from pubsub_cluster.language.errors import CallerError, StartError
+from pubsub_cluster.base.errors import CallerError, StartError
 from pubsub_cluster.protocol.queues import Webhook
 
 HEADERS_BYTES_MAX = 16_384

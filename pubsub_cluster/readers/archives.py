@@ -9,7 +9,7 @@ import zipfile
 from collections.abc import Iterator
 from typing import IO
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 
 TAR_HEADER_BYTES_MAX = 1 << 20
 """All headers of one member: its long names, extended attributes and map of holes."""

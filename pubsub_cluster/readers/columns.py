@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 
 COLUMNS_MAX = 1 << 16
 NAME_LENGTH_MAX = 1 << 14

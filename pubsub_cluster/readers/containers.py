@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, NamedTuple, TypeAlias
 
-from pubsub_cluster.language.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.readers.archives import open_zip, tar_entries
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
 

@@ -6,7 +6,7 @@ import codecs
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),

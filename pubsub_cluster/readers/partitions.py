@@ -12,7 +12,7 @@ from datetime import date, datetime
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.schema import DomainKind, Schema
 
 _NULL = "__HIVE_DEFAULT_PARTITION__"

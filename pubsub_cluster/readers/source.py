@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote
 from pubsub_cluster.readers.containers import Place
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Any
 
-from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.base.errors import EventError, PubSubError
 
 CHUNK_SIZE_BYTES = 1 << 20
 WAIT_S = 0.1

@@ -23,8 +23,8 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers.logs.exports import MARKERS, unwrapped
 from pubsub_cluster.sigma_rules.logsources import Alias, Where, default_logsources

@@ -41,7 +41,7 @@ from sigma.types import (
     SpecialChars,
 )
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
 from pubsub_cluster.sigma_rules.conditions import negated, parse_condition
 from pubsub_cluster.sigma_rules.decimals import decimal_pattern

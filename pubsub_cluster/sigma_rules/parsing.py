@@ -15,7 +15,7 @@ from sigma.rule.base import check_alias_expansion
 from sigma.rule.detection import EmptySigmaDetections
 from sigma.rule.logsource import EmptyLogSource
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.sigma_rules.expressions import PARSER_POLICY, check_condition
 from pubsub_cluster.sigma_rules.modifiers import respelt
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.protocol.multicast import ALIGN_BYTES, FRAME, filler, frame, framed_size_bytes
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner

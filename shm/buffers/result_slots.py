@@ -6,7 +6,7 @@ until the coordinator has read it. A result that is larger than a slot is cut in
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner
 

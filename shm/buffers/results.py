@@ -14,7 +14,7 @@ import struct
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 
 PLAN_ENTRY = struct.Struct("<4i")
 """Event count, body kind, bytes to skip at the start of each id, and the owner whose matches are shown."""

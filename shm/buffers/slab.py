@@ -22,7 +22,7 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from pubsub_cluster.language.errors import LimitError, SegmentError
+from pubsub_cluster.base.errors import LimitError, SegmentError
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner
 

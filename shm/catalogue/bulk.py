@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U8
+from pubsub_cluster.base.arrays import I4, I8, U1, U8
 from pubsub_cluster.language.predicate import Predicate
 
 

@@ -11,8 +11,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8, U1, expand_slices
-from pubsub_cluster.language.limits import INT64_MIN
+from pubsub_cluster.base.arrays import I4, I8, U1, expand_slices
+from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO
 from pubsub_cluster.shm.catalogue.draft import Draft, NumberedRows

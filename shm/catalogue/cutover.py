@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.catalogue.copy import GONE, Renumbered, read_rows, renumbered
 from pubsub_cluster.shm.catalogue.draft import Draft, Slices
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader

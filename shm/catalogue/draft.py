@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction, Vocabulary
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, numbered_literals
 from pubsub_cluster.shm.catalogue.codec import (

@@ -19,7 +19,7 @@ from itertools import islice
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.system.memory import untouched_zeros
 
 SLOTS = 16

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import U8
+from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.shm.catalogue.copy import read_rows, renumbered
 from pubsub_cluster.shm.catalogue.draft import Draft, NumberedRows, Slices
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, known_items

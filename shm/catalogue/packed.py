@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8, expand_slices
+from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.language.predicate import Predicate, ValueKind
 from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO, decode_predicate
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, id_ranges, is_removed, literal_ranges

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.codec import decode_predicate
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue

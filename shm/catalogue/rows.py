@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 
 BLOCK_ROWS = 1 << 17

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1, U4, U8
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U4, U8
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.shm.segments.column_plan import length_in
 from pubsub_cluster.shm.segments.columns import FAMILIES
 from pubsub_cluster.shm.segments.family import FamilySegment

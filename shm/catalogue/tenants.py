@@ -1,11 +1,11 @@
-"""Finds the tenants of catalogue rows from their owners' qualified names (`language.tenants`)."""
+"""Finds the tenants of catalogue rows from their owners' qualified names (`base.tenants`)."""
 
 from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.tenants import MARK, tenant_key, tenant_of
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.tenants import MARK, tenant_key, tenant_of
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 
 

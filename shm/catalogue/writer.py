@@ -16,9 +16,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.errors import LimitError, SegmentError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
-from pubsub_cluster.language.errors import LimitError, SegmentError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
 from pubsub_cluster.shm.catalogue.draft import Draft, NewRow, NewRows, Slices

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
 SUBSCRIBE, UPDATE, UNSUBSCRIBE = 1, 2, 3

@@ -25,8 +25,8 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.language.arrays import U8
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.paths import make_directory, sync_directory
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue

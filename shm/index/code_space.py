@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1, U8, expand_slices
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U8, expand_slices
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 
 MISSING_LABEL = 0

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U1, U8
+from pubsub_cluster.base.arrays import F8, I4, I8, U1, U8
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.shm.segments.family import FamilySegment

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm.segments.columns import CACHE_LINE_BYTES, FAMILIES, FRAMES
 from pubsub_cluster.shm.segments.header import HEADER_SIZE_BYTES
 

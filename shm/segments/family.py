@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm.segments.column_plan import Plan, layout_version, length_symbols, lengths_span, plan
 from pubsub_cluster.shm.segments.columns import PAGE_SIZE_BYTES
 from pubsub_cluster.shm.segments.segment import AnySegment, Owner, PrivateSegment, Segment

@@ -13,7 +13,7 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 
 HEADER_SIZE_BYTES = 64
 MAGIC = b"PSCSHM\x01\n"

@@ -11,7 +11,7 @@ import os
 import re
 from typing import NamedTuple
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.system.fault_points import fault_point
 
 SHM_DIRECTORY = "/dev/shm"

@@ -24,7 +24,7 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm.segments.header import (
     HEADER_SIZE_BYTES,
     LAYOUT_VERSION,

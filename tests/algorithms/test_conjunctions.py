@@ -21,8 +21,8 @@ from pubsub_cluster.algorithms.conjunctions import (
 )
 from pubsub_cluster.algorithms.dimensions import Dimensions
 from pubsub_cluster.algorithms.naive import Naive
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, rows

@@ -11,19 +11,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.algorithms.engine_plugin import MatcherEngine
+from pubsub_cluster.base.errors import ExpressionError, LimitError, StartError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored, limits_of, reader_of
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import ExpressionError, LimitError, StartError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.workers.matching.visibility import Visibility
 from tests.support.strategies import events as any_events

@@ -28,9 +28,9 @@ from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.algorithms.htree.tradeoff import best_cells, cost, expected_share, filtration
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.registry import make_matcher
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
-from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 ATTRIBUTES = 5
 HUGE = float(np.finfo(np.float64).max)

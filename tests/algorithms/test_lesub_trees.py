@@ -31,7 +31,7 @@ from pubsub_cluster.algorithms.lesub.hanson import Hanson
 from pubsub_cluster.algorithms.lesub.intervals import hulls_of, intervals_of
 from pubsub_cluster.algorithms.lesub.neon import Neon
 from pubsub_cluster.algorithms.registry import make_matcher
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, conjunctions_of, rows
 from tests.support.matching_cases import raw_batch

@@ -19,16 +19,16 @@ from pubsub_cluster.algorithms.engine_plugin import MatcherEngine
 from pubsub_cluster.algorithms.interface import Matcher
 from pubsub_cluster.algorithms.registry import MATCHERS, make_matcher
 from pubsub_cluster.algorithms.riabov.boxes import BOXES_MAX
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
     EventError,
     PubSubError,
     UnknownIdError,
 )
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.wellformed import check_tree

@@ -36,7 +36,7 @@ from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import BOUND_MAX, PredicateTable
 from pubsub_cluster.algorithms.topss.sql import Grouping, Sequential, Sql
 from pubsub_cluster.algorithms.topss.sql_databases import DuckDb, Sqlite
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, conjunctions_of, rows
 

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.benchmarks import builds, checksums, retained, rivals
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
@@ -23,7 +24,6 @@ from pubsub_cluster.benchmarks.workloads import WORKLOADS, draw
 from pubsub_cluster.benchmarks.workloads.drift import DRIFTS
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules, matching
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.tuner.builder import build_layout

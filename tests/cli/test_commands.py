@@ -15,11 +15,11 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import CallerError, EventError, LimitError, WindowError
 from pubsub_cluster.cli import reference
 from pubsub_cluster.cli.common import error_text
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Client
-from pubsub_cluster.language.errors import CallerError, EventError, LimitError, WindowError
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMANDS = [(names, command) for names, command in reference.walk(cli) if names]

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.cli.config_file import cluster_config, read_settings, shards_and_replicas
-from pubsub_cluster.language.errors import StartError
 
 
 def write(tmp_path: Path, text: str) -> Path:

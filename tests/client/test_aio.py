@@ -12,16 +12,16 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.client import AsyncClient, Client, Notification
-from pubsub_cluster.client.aio import AsyncSession
-from pubsub_cluster.client.blocking import run
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
     ProtocolError,
     PubSubError,
     ReplyTimeoutError,
 )
+from pubsub_cluster.client import AsyncClient, Client, Notification
+from pubsub_cluster.client.aio import AsyncSession
+from pubsub_cluster.client.blocking import run
 from pubsub_cluster.protocol.messages import Message, Op, reply_frames
 from tests.support.fake_cluster import SILENT, FakeCluster
 

@@ -12,8 +12,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.client import Client, Subscription
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
     EventError,
@@ -23,6 +22,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     UnknownIdError,
 )
+from pubsub_cluster.client import Client, Subscription
 from pubsub_cluster.protocol.messages import Message, Op, reply_frames
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 

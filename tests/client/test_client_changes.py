@@ -7,8 +7,8 @@ from typing import Any
 import orjson
 import pytest
 
-from pubsub_cluster.client.changes import encode_item, encode_items
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.api.changes import encode_item, encode_items
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS
 

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import ClusterError
 from pubsub_cluster.client import durable
 from pubsub_cluster.client.durable import AckTracker, DurableListener, EventKeys
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.language.errors import ClusterError
 
 
 def notification(sequence: int, batch_id: str | None = None) -> Notification:

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.client import AsyncClient, Client, Subscription
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     BusyError,
     CallerError,
     DuplicateIdError,
@@ -19,6 +18,7 @@ from pubsub_cluster.language.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
+from pubsub_cluster.client import AsyncClient, Client, Subscription
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
 from tests.support.clusters import wait_until
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames

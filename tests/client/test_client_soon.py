@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.client import Client, Pending
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     CallerError,
     LimitError,
     PubSubError,
     ReplyTimeoutError,
 )
+from pubsub_cluster.client import Client, Pending
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from pubsub_cluster.base.errors import ClusterError, ProtocolError, ReplyTimeoutError
 from pubsub_cluster.client import Client
-from pubsub_cluster.language.errors import ClusterError, ProtocolError, ReplyTimeoutError
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames
 

@@ -3,7 +3,7 @@
 import pytest
 
 from pubsub_cluster import Engine, LimitError, Limits
-from pubsub_cluster.client.batches.encoding import publication_of
+from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.protocol.messages import Answer
 
 LINE, COUNT = b'{"a":1}', 5_000

@@ -7,7 +7,7 @@ import random
 import numpy as np
 import pytest
 
-from pubsub_cluster.client.matches import SPLIT_IDS_MIN, Matches, decode_ids
+from pubsub_cluster.api.matches import SPLIT_IDS_MIN, Matches, decode_ids
 from pubsub_cluster.language.values import encode_texts
 
 

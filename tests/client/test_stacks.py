@@ -9,14 +9,14 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.client.batches.coalescing import (
+from pubsub_cluster.api.encoding import Batch, Publication
+from pubsub_cluster.client.blocking import run
+from pubsub_cluster.client.coalescing import (
     COALESCED_VALUES_MAX,
     PARTS_IN_FLIGHT,
     BatchPublisher,
     publish_list,
 )
-from pubsub_cluster.client.batches.encoding import Batch, Publication
-from pubsub_cluster.client.blocking import run
 from pubsub_cluster.protocol.messages import Answer, Message
 
 EVENTS = 3

@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 import pubsub_cluster
+from pubsub_cluster.base import errors
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.language import errors
 
 REQUIRES = " requires "
 """Marks the lines that work the other way round: one may go, but none may be added to a released name."""

@@ -2,11 +2,11 @@
 
 import pytest
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator import resources
 from pubsub_cluster.coordinator.buffer_sizes import fit_buffers
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.handlers.status import _segment_sizes
-from pubsub_cluster.language.errors import StartError
 
 
 @pytest.mark.parametrize("workers", [1, 4, 64])

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
+from pubsub_cluster.base.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.coordinator import lifecycle
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
 from pubsub_cluster.coordinator.server import AGAIN
-from pubsub_cluster.language.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from tests.support.collaborators import with_only
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.resources import WORKER_SOCKET_NAME, Resources
-from pubsub_cluster.language.errors import SegmentError
 from pubsub_cluster.protocol.paths import CLIENT_SOCKET_NAME, RECORDS_SOCKET_NAME
 from pubsub_cluster.shm.segments.owner import list_segments, unlink_segment
 

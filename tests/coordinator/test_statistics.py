@@ -10,11 +10,11 @@ import orjson
 import pytest
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import ProtocolError, StoreError
 from pubsub_cluster.cli.cluster.tune import page
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX, copy_statistics
 from pubsub_cluster.coordinator.tuning import settings
-from pubsub_cluster.language.errors import ProtocolError, StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
 from pubsub_cluster.protocol.messages import Op

@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator import throttle
 from pubsub_cluster.coordinator.storage.change_log import Committed
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
 from pubsub_cluster.coordinator.throttle import REST_S_MAX, Throttle
 from pubsub_cluster.coordinator.tuning import catalogue_compaction
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import LEFTOVERS, CatalogueCompactor
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 
 

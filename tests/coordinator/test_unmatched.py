@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.coordinator.notifications import unmatched_events as module
 from pubsub_cluster.coordinator.notifications.unmatched_events import (
     UNMATCHED_LISTENERS_MAX,
@@ -17,7 +18,6 @@ from pubsub_cluster.coordinator.notifications.unmatched_events import (
     UNMATCHED_SIZE_BYTES_MAX,
     UnmatchedNotifier,
 )
-from pubsub_cluster.language.errors import LimitError
 
 
 class Wire:

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.cli import configuration
 from pubsub_cluster.cli.config_file import cluster_config, read_settings
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import DomainKind, Schema
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 import zmq
 
+from pubsub_cluster.base import errors
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.transport import reply_cache
-from pubsub_cluster.language import errors
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol import messages as protocol
 from pubsub_cluster.protocol import multipart as together
 from pubsub_cluster.protocol import paths

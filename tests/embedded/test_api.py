@@ -13,8 +13,8 @@ import pytest
 
 import pubsub_cluster
 from pubsub_cluster import Engine, Subscription, attr
-from pubsub_cluster.language import errors
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base import errors
+from pubsub_cluster.base.limits import Limits
 
 
 @pytest.fixture(autouse=True, params=["kernels", "interpreted"])

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Engine
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.workers.events import names
 from pubsub_cluster.workers.kernels.parsing.names import FLAGS

@@ -19,9 +19,9 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Engine, PubSubError
+from pubsub_cluster.base.errors import CallerError, DomainError, LimitError, SegmentError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.embedded import locks, saving, table
-from pubsub_cluster.language.errors import CallerError, DomainError, LimitError, SegmentError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 
@@ -135,7 +135,7 @@ def test_a_spawned_pool_takes_an_engine() -> None:
         pool.join()
 
 
-@pytest.mark.filterwarnings("ignore::pubsub_cluster.language.user_warnings.PubSubWarning")
+@pytest.mark.filterwarnings("ignore::pubsub_cluster.base.user_warnings.PubSubWarning")
 @pytest.mark.parametrize("kernels", [False, True])
 def test_memory_is_released_with_the_last_reference(
     kernels: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch

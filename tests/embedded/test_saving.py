@@ -11,8 +11,8 @@ from unittest import mock
 import pytest
 
 from pubsub_cluster import Attribute, Cluster, Engine, Schema, attr
-from pubsub_cluster.language.errors import EventError, LimitError, StoreError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import EventError, LimitError, StoreError
+from pubsub_cluster.base.limits import Limits
 
 pytestmark = pytest.mark.usefixtures("interpreted")
 

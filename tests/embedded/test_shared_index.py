@@ -35,6 +35,7 @@ from pubsub_cluster import (
     Schema,
     SharedIndex,
 )
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, tenant_key
 from pubsub_cluster.coordinator.tuning.reader_reports import ReaderReports
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
@@ -42,7 +43,6 @@ from pubsub_cluster.embedded.shared import reporter
 from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE, tenant_key
 from pubsub_cluster.protocol.paths import REPORT_SOCKET_NAME, socket_path
 from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS
 from pubsub_cluster.shm.segments.owner import Owner

@@ -12,8 +12,8 @@ from unittest import mock
 import pytest
 
 from pubsub_cluster import Engine, PubSubError
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.embedded import index, interpreter, policy, table
-from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import store

@@ -100,8 +100,8 @@ def spark_driver(folder, settings, jars=(), version=None):
 def run_command(command):
     from click.testing import CliRunner
 
+    from pubsub_cluster.base.errors import PubSubError
     from pubsub_cluster.cli.pipeline.command import pipeline
-    from pubsub_cluster.language.errors import PubSubError
 
     try:
         done = CliRunner().invoke(pipeline, command, catch_exceptions=False)

@@ -25,18 +25,18 @@ import numpy as np
 import zmq
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import StartError, StoreError
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Origin
-from pubsub_cluster.coordinator.storage.checked_json import decode_checked, encode_checked
 from pubsub_cluster.coordinator.storage.poison_file import read_poison_file, write_poison_file
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.settings_file import Settings, read_settings, write_settings
-from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot
 from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES
-from pubsub_cluster.language.errors import StartError, StoreError
+from pubsub_cluster.registry.snapshots import newest_snapshot
+from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 from tests.support.kept_catalogue import SCHEMA, contents, new_registry, snapshot_of

@@ -32,9 +32,9 @@ from outcome import Outcome
 from receipts_model import Key, Line, judge
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import PubSubError, ReplyTimeoutError, StartError
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
-from pubsub_cluster.language.errors import PubSubError, ReplyTimeoutError, StartError
 from pubsub_cluster.system.fault_points import VARIABLE
 
 PATIENCE_S = 60.0

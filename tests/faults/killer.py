@@ -25,7 +25,7 @@ from pathlib import Path
 import psutil
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.language.errors import PubSubError, StartError
+from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.shm.segments.owner import list_segments
 
 WORKER, TUNER, COORDINATOR = "worker", "tuner", "coordinator"

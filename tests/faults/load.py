@@ -26,14 +26,9 @@ from listener_model import ListenerModel
 from retained_model import RetainedModel
 
 from pubsub_cluster import SharedIndex
-from pubsub_cluster.client import Client
-from pubsub_cluster.client.blocking import run
-from pubsub_cluster.client.changes import results_of
-from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.client.pending import Pending
-from pubsub_cluster.coordinator.subscriptions.staging import QUICK_SIZE_BYTES_MAX
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.api.changes import results_of
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.base.errors import (
     AuthenticationError,
     ClusterError,
     DuplicateIdError,
@@ -43,7 +38,12 @@ from pubsub_cluster.language.errors import (
     StoreError,
     UnknownIdError,
 )
+from pubsub_cluster.client import Client
+from pubsub_cluster.client.blocking import run
+from pubsub_cluster.client.notifications import Notification
+from pubsub_cluster.client.pending import Pending
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.staging import QUICK_SIZE_BYTES_MAX
 
 PATIENCE_S = float(os.environ.get("FAULT_PATIENCE_S", "120"))
 """Longer than a series of restarts takes where nothing else runs: what is answered later counts as lost."""

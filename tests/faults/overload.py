@@ -20,8 +20,8 @@ from typing import Any
 import zmq
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.benchmarks import record
-from pubsub_cluster.client.batches.encoding import publication_of
 from pubsub_cluster.coordinator.transport.send_backlog import ALL_SIZE_BYTES_MAX
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
 

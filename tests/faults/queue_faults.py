@@ -33,9 +33,9 @@ from durable import PATIENCE_S, SILENCE_S, Killer, Publisher, wait_for_cluster, 
 from outcome import Outcome
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.system.fault_points import VARIABLE
 
 OWNERS = {f"u{number}": range(10 * number, 10 * number + 25) for number in range(10)}

@@ -41,9 +41,9 @@ from outcome import BREACHES_SHOWN, Outcome
 from tenant_loads import tenant_loads, total_counts
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.shm.segments.owner import list_segments
 from pubsub_cluster.system.fault_points import VARIABLE
 from tests.support.proxy import Proxy, free_port

@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.language.errors import PubSubError, StartError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import PubSubError, StartError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.segments.lease import sweep_dead
 
 SHM = Path("/dev/shm")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from tests.faults import damage
 from tests.support.clusters import wait_until
 

@@ -17,13 +17,13 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import CallerError, PubSubError, StoreError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
-from pubsub_cluster.coordinator.storage.clock import Clock
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks
-from pubsub_cluster.language.errors import CallerError, PubSubError, StoreError
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks
 from tests.support.clusters import wait_until
 
 ROOT = Path(__file__).parent.parent.parent

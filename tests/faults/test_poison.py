@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import PoisonBatchError
 from pubsub_cluster.coordinator.events.poison_batches import POISON_DIR
-from pubsub_cluster.language.errors import PoisonBatchError
 from pubsub_cluster.system.fault_points import VARIABLE
 from tests.support.clusters import stopped, wait_until
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Client
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.coordinator.main import CANNOT_START
 from pubsub_cluster.coordinator.supervisor import PAUSE_S_MAX, PAUSE_S_MIN, Supervisor, pause_s
-from pubsub_cluster.language.errors import PubSubError
 from tests.support.clusters import wait_until
 
 

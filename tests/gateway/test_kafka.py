@@ -11,13 +11,13 @@ from click.testing import CliRunner
 from confluent_kafka import KafkaError, TopicPartition
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import ForbiddenError, PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.gateway.kafka import clients, offsets
 from pubsub_cluster.gateway.kafka.matching import MatchRequest
 from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.settings import Settings
-from pubsub_cluster.language.errors import ForbiddenError, PubSubError
-from pubsub_cluster.language.limits import Limits
 from tests.external.servers import free_ports
 from tests.support import kafka_offset_cases as cases
 from tests.support.clusters import WAIT_S_MAX, stopped, wait_until

@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.gateway.api import long_polls
 from pubsub_cluster.gateway.http.draining import Drain
-from pubsub_cluster.language.errors import BusyError
 from pubsub_cluster.protocol.queues import Receive
 from tests.support.clusters import wait_until
 from tests.support.gateways import raw_response, tenant_client, waiting_receive

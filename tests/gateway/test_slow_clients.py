@@ -11,10 +11,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from uvicorn.server import ServerState
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.api import feeds
 from pubsub_cluster.gateway.http import bodies, connections
 from pubsub_cluster.gateway.http.responses import status_of
-from pubsub_cluster.language.errors import PubSubError
 from tests.support.gateways import server_events
 
 

@@ -14,11 +14,11 @@ import httpx
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import AuthenticationError, StartError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.config import ClusterConfig, http_address
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.gateway.login_links import FOLDER, new_login_link, redeem
-from pubsub_cluster.language.errors import AuthenticationError, StartError
 from tests.support.gateways import listening
 
 

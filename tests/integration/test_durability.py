@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
-from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from tests.support.clusters import wait_until
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import AsyncClient, Client, Cluster
+from pubsub_cluster.base.errors import ClusterError
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.language.errors import ClusterError
 from tests.support.clusters import wait_until
 
 pytestmark = pytest.mark.cluster

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from tests.support.clusters import next_generation, wait_until
 

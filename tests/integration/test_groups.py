@@ -15,11 +15,11 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client import session
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.operations.calls import _matches
-from pubsub_cluster.language.errors import LimitError, ProtocolError, PubSubError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import stopped, wait_until
 

@@ -16,8 +16,8 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import ClusterError, StoreError
 from pubsub_cluster.gateway.prometheus import exposition
-from pubsub_cluster.language.errors import ClusterError, StoreError
 from pubsub_cluster.protocol.health import health
 from tests.support.clusters import wait_until
 from tests.support.gateways import raw_request, raw_response, tenant_client

@@ -12,9 +12,9 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
-from pubsub_cluster.language.errors import SegmentError
 from pubsub_cluster.system.child_process import child_environment
 from tests.support.clusters import next_generation, wait_until
 

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.language.errors import ClusterError, LimitError, ProtocolError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import ClusterError, LimitError, ProtocolError
+from pubsub_cluster.base.limits import Limits
 from tests.support.clusters import next_generation, wait_until
 
 pytestmark = pytest.mark.cluster

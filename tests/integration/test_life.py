@@ -16,10 +16,10 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import Attribute, Client, Cluster, Schema, attr
+from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.transport.backend import WORKER_NICENESS
-from pubsub_cluster.language.errors import StartError, StoreError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.shm.segments.owner import list_segments
 from tests.support.clusters import next_generation, wait_until
 

@@ -10,9 +10,9 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import next_generation
 

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from pubsub_cluster import AsyncClient, Client, Cluster, UnknownQueueError
-from pubsub_cluster.language.errors import BusyError, CallerError, ForbiddenError, QuotaError
+from pubsub_cluster.base.errors import BusyError, CallerError, ForbiddenError, QuotaError
 from pubsub_cluster.protocol.health import health
 from tests.support.clusters import WAIT_S_MAX, wait_until
 

@@ -12,9 +12,9 @@ import time
 import pytest
 
 from pubsub_cluster import AsyncClient, Client, Cluster
+from pubsub_cluster.base.errors import DuplicateIdError
 from pubsub_cluster.client import session
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.language.errors import DuplicateIdError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import WAIT_S_MAX, wait_until

@@ -12,7 +12,7 @@ import pytest
 import zmq
 
 from pubsub_cluster import Client, Cluster, attr
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     DomainError,
     DuplicateIdError,
     EventError,
@@ -21,7 +21,7 @@ from pubsub_cluster.language.errors import (
     TextSyntaxError,
     UnknownIdError,
 )
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.protocol.messages import MAGIC
 from tests.support.clusters import next_generation, wait_until
 

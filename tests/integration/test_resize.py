@@ -10,9 +10,9 @@ import time
 import pytest
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import ClusterError, LimitError, ProtocolError
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.coordinator.transport.backend import WORKER_NICENESS
-from pubsub_cluster.language.errors import ClusterError, LimitError, ProtocolError
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from tests.support.clusters import WAIT_S_MAX, wait_until

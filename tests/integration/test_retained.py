@@ -13,8 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.language.errors import PubSubError
 from tests.support.clusters import WAIT_S_MAX, wait_until
 from tests.workers.retained.test_store import VECTORS, run_retained
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.client import session
 from pubsub_cluster.client.operations.calls import endpoint_of
-from pubsub_cluster.language.errors import CallerError
 
 pytestmark = pytest.mark.cluster
 WAIT_S = 60

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Cluster, Pending
+from pubsub_cluster.base.errors import LimitError, PubSubError, ReplyTimeoutError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client import session
-from pubsub_cluster.language.errors import LimitError, PubSubError, ReplyTimeoutError
-from pubsub_cluster.language.limits import Limits
 from tests.support.clusters import stopped, wait_until
 
 pytestmark = pytest.mark.cluster

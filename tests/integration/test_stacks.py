@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client import AsyncClient, Client
-from pubsub_cluster.client.batches.coalescing import COALESCED_VALUES_MAX, PARTS_IN_FLIGHT
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.client.coalescing import COALESCED_VALUES_MAX, PARTS_IN_FLIGHT
 from pubsub_cluster.language.schema import Attribute, Schema
 
 pytestmark = pytest.mark.cluster

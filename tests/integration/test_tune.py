@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import Client, Cluster, Subscription
-from pubsub_cluster.language.errors import LimitError, ProtocolError
+from pubsub_cluster.base.errors import LimitError, ProtocolError
 from tests.support.clusters import next_generation, wait_until
 
 pytestmark = pytest.mark.cluster

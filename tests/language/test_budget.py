@@ -9,10 +9,10 @@ import msgspec
 import pytest
 
 from pubsub_cluster import Engine
+from pubsub_cluster.base import budget
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
-from pubsub_cluster.language import budget
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import ExpressionReader, compile_within_budget
 from pubsub_cluster.language.syntax.json_form import expression_to_json

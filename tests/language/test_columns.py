@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import CallerError, EventError
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values, payload_from_columns
 from pubsub_cluster.protocol.batch import dense as payload_dense
 from pubsub_cluster.protocol.batch.dense import coalesced_columns, dense_columns

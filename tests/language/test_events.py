@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.events import EventReader, flatten_event
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 
 SMALL = Limits(

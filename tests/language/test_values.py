@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import EventError, ExpressionError, LimitError
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.errors import EventError, ExpressionError, LimitError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.values import (
     check_name,
     fold,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
 
 EVERY = 400

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.layout_folder import (

@@ -12,13 +12,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue

@@ -15,8 +15,8 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.cli.pipeline.command import pipeline
-from pubsub_cluster.language.errors import CallerError, StoreError
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text

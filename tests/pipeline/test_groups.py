@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import CallerError, ClusterError, LimitError
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.language.errors import CallerError, ClusterError, LimitError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -117,7 +117,7 @@ def test_what_a_worker_raised_is_told() -> None:
 
     from pubsub_cluster.pipeline.spark.failures import job_errors
 
-    raised = "pubsub_cluster.language.errors.StoreError: the part is damaged"
+    raised = "pubsub_cluster.base.errors.StoreError: the part is damaged"
     told = pytest.raises(ClusterError, match=r"a job on Spark failed; seen .*the part is damaged")
     with told, job_errors():
         raise PythonException(message=f"An exception\nTraceback:\n  File 'x'\n{raised}\n\n")

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.pipeline.spark.java import find_java, find_java_home, java_version, spark_version
 
 

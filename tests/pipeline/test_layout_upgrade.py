@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter
 from pubsub_cluster.pipeline.build.parts import make_changes, place

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from tests.pipeline.folders import write_folder

@@ -16,8 +16,8 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import LimitError, StoreError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import LimitError, StoreError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.pipeline.matching import engine as engines

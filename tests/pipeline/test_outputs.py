@@ -10,8 +10,8 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.pipeline.command import pipeline
-from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output

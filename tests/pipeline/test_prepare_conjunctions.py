@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer

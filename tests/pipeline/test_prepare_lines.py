@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
+from pubsub_cluster.base.errors import EventError  # noqa: E402
+from pubsub_cluster.base.limits import Limits  # noqa: E402
 from pubsub_cluster.language.compiler.normalise import normalise  # noqa: E402
-from pubsub_cluster.language.errors import EventError  # noqa: E402
 from pubsub_cluster.language.events import EventReader  # noqa: E402
-from pubsub_cluster.language.limits import Limits  # noqa: E402
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema  # noqa: E402
 from pubsub_cluster.language.syntax.json_form import expression_from_json  # noqa: E402
 from pubsub_cluster.language.syntax.text_form import parse_text  # noqa: E402

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import CallerError, EventError
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 

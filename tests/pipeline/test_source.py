@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 import pytest
 
+from pubsub_cluster.base.errors import CallerError, ClusterError, EventError, LimitError, QuotaError
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.language.errors import CallerError, ClusterError, EventError, LimitError, QuotaError
 from pubsub_cluster.language.schema import Schema
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")

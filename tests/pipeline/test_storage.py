@@ -14,8 +14,8 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.cli.pipeline.command import pipeline
-from pubsub_cluster.language.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes, memory_beside_heap
 from pubsub_cluster.pipeline.storage import cache
 from pubsub_cluster.pipeline.storage.files import load_json

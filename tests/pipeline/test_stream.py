@@ -13,8 +13,8 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.cli.pipeline.command import pipeline
-from pubsub_cluster.language.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.streaming.records import (
     BatchRecord,
     FinishedBatches,

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import LimitError, ProtocolError, error_from_dict
+from pubsub_cluster.base.errors import LimitError, ProtocolError, error_from_dict
 from pubsub_cluster.protocol import messages as protocol
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op, packed, unpacked

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import LimitError, ProtocolError, error_from_dict
+from pubsub_cluster.base.errors import LimitError, ProtocolError, error_from_dict
 from pubsub_cluster.protocol.messages import (
     FRAME_COUNT_MAX,
     MAGIC,

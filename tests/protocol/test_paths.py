@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.protocol import paths
 
 

@@ -9,7 +9,7 @@ import msgspec
 import orjson
 import pytest
 
-from pubsub_cluster.language.errors import ExpressionError, WindowError
+from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.protocol import subscription_lines
 
 ATOM = {"attr": "a", "op": "=", "value": 1}

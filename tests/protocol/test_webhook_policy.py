@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster.base.errors import CallerError, StartError
 from pubsub_cluster.cli.config_file import command_config
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.language.errors import CallerError, StartError
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 

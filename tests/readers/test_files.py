@@ -19,7 +19,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers import Format, containers, read_events, register_format, source, streams
 from pubsub_cluster.readers.formats import registry
 from pubsub_cluster.readers.formats.json_cursor import JsonCursor

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.sigma_rules import cache
 from pubsub_cluster.sigma_rules.logsources import default_logsources
 from pubsub_cluster.sigma_rules.rules import RuleSet

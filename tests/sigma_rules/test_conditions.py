@@ -7,7 +7,7 @@ import itertools
 
 import pytest
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.sigma_rules.conditions import PARENTHESES_DEPTH_MAX, negated, parse_condition
 

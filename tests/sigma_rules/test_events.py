@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import EventError, ExpressionError
+from pubsub_cluster.base.errors import EventError, ExpressionError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.sigma_rules.events import Normaliser, normalise
 from pubsub_cluster.sigma_rules.logsources import Alias, LogSource, default_logsources

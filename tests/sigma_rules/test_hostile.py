@@ -16,10 +16,10 @@ from click.testing import CliRunner, Result
 
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX

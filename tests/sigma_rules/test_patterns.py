@@ -13,7 +13,7 @@ pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 import sigma.types as types
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.strings.match import compile_matches

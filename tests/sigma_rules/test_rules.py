@@ -11,8 +11,8 @@ import pytest
 
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from pubsub_cluster import Client, Cluster, Engine
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 
 WAIT_S_MAX = 120.0
 

@@ -14,8 +14,8 @@ from typing import Any
 import numpy as np
 import zmq
 
-from pubsub_cluster.language.errors import DuplicateIdError, PubSubError, UnknownIdError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.errors import DuplicateIdError, PubSubError, UnknownIdError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol.messages import (
     Buffer,
     Message,

@@ -21,14 +21,14 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.client.batches.encoding import publication_of
+from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.base.budget import Budget
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.coordinator.transport.frontend import _requests_of
-from pubsub_cluster.language.budget import Budget
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json

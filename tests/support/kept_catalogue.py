@@ -13,17 +13,17 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import live_changes
-from pubsub_cluster.coordinator.storage.snapshots import (
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import (
     SnapshotInfo,
     newest_snapshot,
     write_snapshot,
 )
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.change_groups import Change

@@ -12,9 +12,12 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.values import is_wide, nearest_float, number_key
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,
@@ -22,9 +25,6 @@ from pubsub_cluster.language.raw_batch import (
     TextEntries,
     WideInteger,
 )
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.syntax.json_form import expression_from_json
-from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.workers.matching.engine import MatchResult
 

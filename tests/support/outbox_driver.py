@@ -11,6 +11,8 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.client.queue_items import QueueItems, items_of
 from pubsub_cluster.coordinator.delivery.durable.intake import Routed
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
@@ -20,8 +22,6 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Message, parse_message
 from pubsub_cluster.protocol.queues import QueueSettings, Receive, Settle

@@ -9,9 +9,9 @@ import random
 import time
 from itertools import accumulate
 
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.documents import DECODERS
-from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch import Payload, decode_payload, event_values
 from pubsub_cluster.protocol.batch.decode_rows import decode_event

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.expression import (
     COMPARISONS,
     IGNORE_CASE_OPERATORS,
@@ -23,7 +24,6 @@ from pubsub_cluster.language.expression import (
     Operator,
     Or,
 )
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.wellformed import WITH_LIST, WITH_ORDER
 

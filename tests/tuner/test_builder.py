@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.shm.index.layout import LayoutArrays, attach_layout, layout_lengths, move_layout

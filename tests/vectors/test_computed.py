@@ -7,9 +7,9 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Cluster, Engine
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import NaiveMatcher, holds
 from pubsub_cluster.language.reference.normal_form import form_holds

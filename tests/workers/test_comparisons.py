@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.raw_batch import AttributeEntries
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries
 from pubsub_cluster.workers.strings.bits import compared_events
 from tests.support.matching_cases import raw_batch
 

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, expand_slices
+from pubsub_cluster.base.arrays import F8, I4, I8, expand_slices
 from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.statistics.selectivity import LabelStatistics

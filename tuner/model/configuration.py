@@ -18,8 +18,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.base.errors import LimitError
 
 SCHEMA_ATTRIBUTES_MAX = 6
 BY_LABEL, BY_CELL = 0, 1

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, expand_slices
+from pubsub_cluster.base.arrays import F8, I4, I8, expand_slices
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, TEST_WIDTH, CodeSpaces, LabelTests
 from pubsub_cluster.tuner.model.flags import FlagLists, choose_flagged, list_flags
 

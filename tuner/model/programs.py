@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.shm.index.blob import PROGRAM_FAILS, PROGRAM_HOLDS
 
 _LEAST = 1e-9

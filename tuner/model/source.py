@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8, expand_slices
+from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, first_clauses, literal_ranges, live_rows

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.code_space import CodeSpaces, LabelTests, build_code_spaces, gather_predicates
 from pubsub_cluster.tuner.model.access import AccessPaths, find_access_paths

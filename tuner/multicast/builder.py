@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import orjson
 
-from pubsub_cluster.language.arrays import F8, I4
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.base.arrays import F8, I4
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.buffers.group_map import UNICAST, GroupMap, write_group_map
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.segments.owner import Owner

@@ -27,7 +27,7 @@ from typing import Literal, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I4, I8, U8
 
 PASSES_MAX = 100
 """Pass limit of Forgy k-means. The paper has one too but does not give its value."""

@@ -22,9 +22,9 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U8
-from pubsub_cluster.language.errors import CallerError, LimitError
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.base.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.errors import CallerError, LimitError
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 
 Spacing: TypeAlias = Literal["quantile", "equal"]
 Bools: TypeAlias = npt.NDArray[np.bool_]

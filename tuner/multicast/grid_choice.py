@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.model.source import BLOCK_CLAUSES, Source, collect_source, gather
 from pubsub_cluster.tuner.multicast.grid import (

@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U8
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.multicast.clustering import (
     MEASURES,

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I4, I8, U8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.values import number_key

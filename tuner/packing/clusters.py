@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools, Entries, distinct_of, shape_counts
 from pubsub_cluster.tuner.model.predicates import Predicates

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, expand_slices
+from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools
 from pubsub_cluster.tuner.model.predicates import INTERVAL_COLUMN, Predicates

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX
 from pubsub_cluster.tuner.model.access import AccessPaths, slots_of

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F4, I4, I8
+from pubsub_cluster.base.arrays import F4, I4, I8
 from pubsub_cluster.tuner.model.access import AccessPaths
 from pubsub_cluster.tuner.model.predicates import SPREAD_MAX, Predicates
 from pubsub_cluster.tuner.model.source import Clauses

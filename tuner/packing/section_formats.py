@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools, Entries, distinct_of, shape_counts
 from pubsub_cluster.tuner.model.predicates import FLAG_COLUMN, INTERVAL_COLUMN, Predicates

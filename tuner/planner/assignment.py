@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, expand_slices
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, expand_slices
 from pubsub_cluster.tuner.model.configuration import (
     BY_CELL,
     BY_LABEL,

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.tuner.model.access import AccessPaths
 from pubsub_cluster.tuner.model.configuration import Configuration, Problem

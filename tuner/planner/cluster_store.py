@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.planner.clustering import Placements
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I2, I4, I8
+from pubsub_cluster.base.arrays import F8, I2, I4, I8
 from pubsub_cluster.tuner.interning import KeyIds, mixed
 from pubsub_cluster.tuner.model.configuration import SCHEMA_ATTRIBUTES_MAX, Bools
 

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F4, F8, I4, I8, U1, expand_slices
+from pubsub_cluster.base.arrays import F4, F8, I4, I8, U1, expand_slices
 from pubsub_cluster.tuner.model.configuration import Bools, Problem, TableSchema
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.model.slices import Cells

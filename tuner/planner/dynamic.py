@@ -24,7 +24,7 @@ from typing import Any, Generic, TypeVar
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.tuner.messages import Thresholds
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.tuner.model.configuration import (
     BY_LABEL,
     EMPTY_CONFIGURATION,

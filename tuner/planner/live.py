@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds
 from pubsub_cluster.tuner.model.configuration import (
     BY_LABEL,

@@ -15,7 +15,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.model.configuration import SCHEMA_ATTRIBUTES_MAX
 from pubsub_cluster.tuner.planner.cluster_store import Candidates

@@ -11,7 +11,7 @@ import itertools
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.model.access import program_access
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants

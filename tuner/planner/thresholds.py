@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I4
+from pubsub_cluster.base.arrays import F8, I4
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.planner.cluster_store import ClusterStore
 

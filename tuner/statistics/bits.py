@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, Needles, needles_of
 from pubsub_cluster.language.values import fold

@@ -8,8 +8,8 @@ from typing import TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I8, U1, expand_slices
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.base.arrays import I8, U1, expand_slices
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,

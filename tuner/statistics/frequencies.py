@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8, U8
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.statistics.event_rows import accepted_events, join_batches, pick_events

@@ -16,9 +16,9 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,

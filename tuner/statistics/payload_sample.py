@@ -8,11 +8,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.events import event_reader
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.protocol.batch import Buffer, RawBatch, decode_some
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, transpose_events
 from pubsub_cluster.protocol.batch.tenants import event_tenants, raw_with_tenants

@@ -19,8 +19,8 @@ from typing import Any, NamedTuple, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8
-from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
+from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
     FIRST_NUMBER_LABEL,

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.shm.index.blob import (
     COLUMN_LAST,
     COLUMN_SHIFT,

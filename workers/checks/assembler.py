@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.checks.storage import expression_of_shape
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,

@@ -9,14 +9,14 @@ from functools import lru_cache, partial
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.language.checks.storage import check_of
-from pubsub_cluster.language.deadline import check_deadline
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.workers.checks.assembler import Assembler
 from pubsub_cluster.workers.checks.outline import OutlineReader

@@ -10,10 +10,10 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, U1
-from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.base.arrays import I4, U1
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable

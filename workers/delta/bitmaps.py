@@ -9,7 +9,7 @@ from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U8, expand_slices
+from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, is_removed, literal_ranges
 from pubsub_cluster.shm.index.code_space import LabelTests, build_code_spaces, gather_predicates

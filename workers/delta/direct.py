@@ -6,7 +6,7 @@ from functools import cache
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import frozen

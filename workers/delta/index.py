@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers.delta.bitmaps import BitmapPart
 from pubsub_cluster.workers.delta.direct import GAVE_UP, DirectRows

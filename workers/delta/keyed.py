@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U1, expand_slices
+from pubsub_cluster.base.arrays import F8, I4, I8, U1, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, is_removed, literal_ranges
 from pubsub_cluster.shm.index.blob import code_shifts

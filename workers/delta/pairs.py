@@ -7,9 +7,9 @@ from typing import TypeAlias
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import OK
 

@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.language.values import nearest_float
 from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, CodeSpaces
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.cpu_caches import second_level_bytes

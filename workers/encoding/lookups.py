@@ -12,8 +12,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, TEST_WIDTH, CodeSpaces
 from pubsub_cluster.workers.kernels.encoding import lookup as kernels
 from pubsub_cluster.workers.kernels.inputs import kernel_input

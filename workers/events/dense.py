@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8, U1
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.limits import Limits
-from pubsub_cluster.language.raw_batch import TextEntries
+from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.protocol.batch.raw_batch import TextEntries
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES
 from pubsub_cluster.shm.buffers.slab import SPARE_BYTES, ChunkBuffers
 from pubsub_cluster.shm.index.layout import frozen

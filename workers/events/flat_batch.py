@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
-from pubsub_cluster.language.errors import EventError
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,

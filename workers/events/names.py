@@ -11,8 +11,8 @@ from collections.abc import Container, Sequence
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.workers.kernels.parsing import names as kernels

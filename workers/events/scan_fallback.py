@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.protocol.batch.decode_rows import decode_event

@@ -1,4 +1,4 @@
-"""Adds the tenant attribute (`language.tenants`) to scanned rows and dense columns.
+"""Adds the tenant attribute (`base.tenants`) to scanned rows and dense columns.
 
 This happens after validation, so the attribute counts against no limit and needs no place in a schema.
 """
@@ -11,8 +11,8 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U2, U8
+from pubsub_cluster.base.arrays import I4, I8, U1, U2, U8
 from pubsub_cluster.workers.kernels.scalars import uintp
 
 Index = uintp

@@ -13,7 +13,7 @@ import numba
 import numpy as np
 from llvmlite import ir
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.scalars import Word, float64, int64, uint64
 

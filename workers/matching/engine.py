@@ -15,12 +15,12 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1
-from pubsub_cluster.language.errors import ClusterError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.errors import ClusterError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.payload import Buffer
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout, frozen
 from pubsub_cluster.workers.checks.checker import Checker

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1
-from pubsub_cluster.language.raw_batch import RawBatch
+from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, code_shifts
 from pubsub_cluster.shm.index.layout import LayoutView, frozen

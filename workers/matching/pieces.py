@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import numpy as np
 
-from pubsub_cluster.language.deadline import check_deadline
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 from pubsub_cluster.workers.delta.pairs import too_many_matches

@@ -10,8 +10,8 @@ from time import perf_counter_ns
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.index.layout import frozen

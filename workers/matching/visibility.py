@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import event_handle_keys
 from pubsub_cluster.shm.catalogue.tenants import RowTenants

@@ -6,17 +6,17 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.batch import Payload, payload_from_columns
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,
     RawBatch,
     TextEntries,
 )
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.protocol.batch import Payload, payload_from_columns
 from pubsub_cluster.shm.index.layout import empty_layout
 from pubsub_cluster.workers.encoding.encoder import Encoder
 from pubsub_cluster.workers.events.batch import EventBatch

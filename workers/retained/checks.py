@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.protocol.batch import BooleanEntries, NumberEntries, RawBatch, TextEntries
 
 Mask: TypeAlias = npt.NDArray[np.bool_]

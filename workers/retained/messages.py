@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 
 
 class RetainerHello(msgspec.Struct, tag="retainer_hello", frozen=True):

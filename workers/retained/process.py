@@ -17,11 +17,11 @@ import msgspec
 import orjson
 import zmq
 
+from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
+from pubsub_cluster.base.errors import ClusterError, PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.deadline import OutOfTime, TimeSlice
-from pubsub_cluster.language.errors import ClusterError, PubSubError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text

@@ -24,12 +24,12 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.language.checks.storage import check_of
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.protocol.batch import column_views, decode_payload, events_as_json
 from pubsub_cluster.workers.retained.columns import Block, block_of, joined, selected
 from pubsub_cluster.workers.retained.messages import Counts

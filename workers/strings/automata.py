@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8, U1, U8
+from pubsub_cluster.base.arrays import I8, U1, U8
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature

@@ -14,10 +14,10 @@ from collections.abc import Callable, Sequence
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.language.values import fold, number_of_key
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature

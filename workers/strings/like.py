@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8, U1
+from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import parse_like
 from pubsub_cluster.language.values import fold

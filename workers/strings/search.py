@@ -13,8 +13,8 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.deadline import OutOfTime
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.deadline import OutOfTime
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import TextTest, compile_text
 from pubsub_cluster.language.strings.needles import needles_of

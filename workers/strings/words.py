@@ -7,7 +7,7 @@ from functools import cache
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.language.predicate import Predicate, ValueKind
 from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of, phrase_needle
 from pubsub_cluster.shm.index.layout import frozen

@@ -11,13 +11,13 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Any
 
+from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError, StoreError
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, Key, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import Record
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.errors import BusyError, CallerError, PubSubError, StoreError
 from pubsub_cluster.protocol.blocks import Block, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle

@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.tenants import prefix_of, tenant_of, unqualified
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.shm.catalogue import CatalogueReader
 

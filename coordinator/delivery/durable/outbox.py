@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Record, Share
@@ -26,7 +27,6 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     StoredQueue,
     StoredShare,
 )
-from pubsub_cluster.language.errors import ProtocolError
 
 KNOWN_SHARES_MAX = 200_000
 """Recent shares remembered from before a restart, to deduplicate retried publications."""

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import (
     OUTBOX_FORMAT,
@@ -33,7 +34,6 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     table_definitions,
     transaction,
 )
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.blocks import Block, Row
 
 READABLE_FORMATS = ("1", "2", OUTBOX_FORMAT)

@@ -23,6 +23,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_format, outbox_migration
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
@@ -37,8 +38,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     write_state,
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Watermarks, read_marks
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
 OUTBOX_FILE = "outbox.sqlite"

@@ -14,8 +14,8 @@ from typing import TypeVar
 
 import msgspec
 
+from pubsub_cluster.base.tenants import prefix_of, tenant_of
 from pubsub_cluster.coordinator.delivery.durable.shares import ShareLog
-from pubsub_cluster.language.tenants import prefix_of, tenant_of
 from pubsub_cluster.protocol.queues import QueueSettings
 
 _Key = TypeVar("_Key")

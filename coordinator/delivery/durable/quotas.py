@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from itertools import islice, repeat
 from typing import NamedTuple
 
+from pubsub_cluster.base.errors import BusyError, LimitError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.shares import Record, Share
 from pubsub_cluster.coordinator.tenant_share import HELD_PER_FREE_MAX, check_share
-from pubsub_cluster.language.errors import BusyError, LimitError
 
 FULL_RETRY_AFTER_S = 0.5
 QUEUES_PER_CHOICE = 64

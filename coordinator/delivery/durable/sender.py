@@ -13,12 +13,12 @@ from typing import Any
 
 import orjson
 
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Push
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import Record
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Buffer, bulk_frames, notify_frames
 from pubsub_cluster.protocol.pushes import DurablePush, encode_push

@@ -13,6 +13,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import accumulate, islice
 
+from pubsub_cluster.base.errors import BusyError, StoreError
+from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
@@ -38,8 +40,6 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue
-from pubsub_cluster.language.errors import BusyError, StoreError
-from pubsub_cluster.language.tenants import unqualified
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.system.log_setup import event
 

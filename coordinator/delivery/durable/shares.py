@@ -10,7 +10,7 @@ from operator import attrgetter
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 DEAD = 0x8000
 """Flag in `Share.states` beside the number of attempts."""

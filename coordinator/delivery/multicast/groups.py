@@ -16,6 +16,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import orjson
 
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.delivery.multicast.membership import (
     EVERYBODY,
     UNICAST,
@@ -24,9 +27,6 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
     Membership,
 )
 from pubsub_cluster.coordinator.notifications.listeners import Listeners
-from pubsub_cluster.language.arrays import I4
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, decode_some
 from pubsub_cluster.shm.buffers.group_map import FAMILY, read_group_map

@@ -16,6 +16,8 @@ import numpy.typing as npt
 import orjson
 import zmq
 
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
 from pubsub_cluster.coordinator.delivery.multicast.distribution import (
     DecisionCounters,
@@ -33,8 +35,6 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 from pubsub_cluster.coordinator.notifications.pushes import Source
-from pubsub_cluster.language.arrays import I4, I8
-from pubsub_cluster.language.errors import LimitError, SegmentError, StartError
 from pubsub_cluster.protocol.messages import Buffer, invite_frames
 from pubsub_cluster.protocol.multicast import LIFE_SIZE_BYTES, Columns, encode_record
 from pubsub_cluster.shm.catalogue import CatalogueReader

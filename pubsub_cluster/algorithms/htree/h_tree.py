@@ -29,7 +29,7 @@ from pubsub_cluster.algorithms.htree.range_core import RangeCore
 from pubsub_cluster.algorithms.htree.range_matcher import RangeMatcher
 from pubsub_cluster.algorithms.htree.ranges import Ranges, Store
 from pubsub_cluster.algorithms.lists import Lists
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 

@@ -23,7 +23,7 @@ import math
 from pubsub_cluster.algorithms.htree.range_kernels import satisfied
 from pubsub_cluster.algorithms.kernel_types import BucketIndex, ListArrays, Numeric, RangeArrays
 from pubsub_cluster.algorithms.list_kernels import push, remove
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 

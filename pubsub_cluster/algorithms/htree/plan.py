@@ -16,8 +16,8 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.tradeoff import CELLS_LEAST, CELLS_MAX, best_cells, expected_share
-from pubsub_cluster.language.arrays import F8, I8
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.base.errors import CallerError
 
 LEVELS_MAX = 8
 CELLS_RANGE = (4, 10)

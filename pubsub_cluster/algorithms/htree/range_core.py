@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.algorithms.htree.ranges import Ranges, Store
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 FOUND_LEAST = 1 << 12
 SLACK_ROWS = 1 << 10

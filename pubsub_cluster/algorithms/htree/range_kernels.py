@@ -10,7 +10,7 @@
 from __future__ import annotations
 
 from pubsub_cluster.algorithms.kernel_types import Numeric, RangeArrays
-from pubsub_cluster.language.arrays import I2, I4, I8, U1
+from pubsub_cluster.base.arrays import I2, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 

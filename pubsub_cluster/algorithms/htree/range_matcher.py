@@ -11,7 +11,7 @@ from pubsub_cluster.algorithms.htree.range_core import RangeCore
 from pubsub_cluster.algorithms.htree.ranges import Ranges, grown
 from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, unsupported_reason
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.htree.range_kernels import gather
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 ROWS_LEAST = 1 << 6
 NO_SLOTS = np.zeros(0, np.int16)

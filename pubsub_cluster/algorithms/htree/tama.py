@@ -27,7 +27,7 @@ from pubsub_cluster.algorithms.htree.range_matcher import RangeMatcher
 from pubsub_cluster.algorithms.htree.ranges import Ranges, Store, grown
 from pubsub_cluster.algorithms.htree.tama_kernels import GONE, LEAVES, LEVELS, NODES
 from pubsub_cluster.algorithms.lists import Lists
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 

@@ -16,7 +16,7 @@ import math
 from pubsub_cluster.algorithms.htree.range_kernels import satisfied
 from pubsub_cluster.algorithms.kernel_types import ListArrays, Numeric, RangeArrays
 from pubsub_cluster.algorithms.list_kernels import push, remove
-from pubsub_cluster.language.arrays import F8, I2, I4, I8, U2
+from pubsub_cluster.base.arrays import F8, I2, I4, I8, U2
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 LEVELS = 13

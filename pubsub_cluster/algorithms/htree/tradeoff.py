@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 CELLS_LEAST = 4
 """Three cells filter nothing by (5)."""

@@ -22,7 +22,7 @@ from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.lesub.gather import gathered
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store, grown
 from pubsub_cluster.algorithms.lesub.tree_kernels import rehash, thread, walk
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 _EDGES_LEAST = 16
 _TEST_DTYPES = (np.int32, np.int8, np.float64, np.int32, np.int32)

@@ -7,7 +7,7 @@ import numpy as np
 from pubsub_cluster.algorithms.kernel_types import EqualityArrays, ListArrays, PredicateArrays
 from pubsub_cluster.algorithms.predicate_kernels import EQ, GE, GT, LE, LT, satisfied
 from pubsub_cluster.algorithms.sequence_kernels import slot_of
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COUNTERS = 5

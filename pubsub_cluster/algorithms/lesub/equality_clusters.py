@@ -14,7 +14,7 @@ import numpy.typing as npt
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.sequence_table import SequenceTable
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 
 NO_KEY = -1
 

@@ -22,7 +22,7 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import (
 )
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rows import matched_rows
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 
 class EqualityPreferred:

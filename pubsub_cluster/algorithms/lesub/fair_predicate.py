@@ -16,7 +16,7 @@ from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.lesub.counting_kernels import COUNTERS, count_all
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rows import matched_rows
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 
 class FairPredicate:

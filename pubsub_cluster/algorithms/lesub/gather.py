@@ -8,7 +8,7 @@ from typing import TypeAlias
 import numpy as np
 
 from pubsub_cluster.algorithms.lesub.store import grown
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 
 Search: TypeAlias = Callable[[int, I8, I4], int]
 """``search(begin, stops, found)`` does events from `begin` on; returns how many are done, all or those before

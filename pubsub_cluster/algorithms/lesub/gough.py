@@ -19,8 +19,8 @@ from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.lesub.intervals import Intervals, after, intervals_of
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store
 from pubsub_cluster.algorithms.lesub.tree_kernels import descend
-from pubsub_cluster.language.arrays import F8, I4, I8
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.base.errors import CallerError
 
 NODES_MAX = 1 << 22
 HELD_MAX = 1 << 24

@@ -23,7 +23,7 @@ from pubsub_cluster.algorithms.lesub.gather import everywhere, gathered
 from pubsub_cluster.algorithms.lesub.hanson_kernels import DEPTH_MAX, PLACE_MARKS_MAX
 from pubsub_cluster.algorithms.lesub.intervals import Intervals, hulls_of
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store, grown
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 Index: TypeAlias = Literal["most selective", "least selective"]
 

@@ -35,7 +35,7 @@ import math
 
 from pubsub_cluster.algorithms.kernel_types import ForestArrays
 from pubsub_cluster.algorithms.lesub.counting_kernels import holds
-from pubsub_cluster.language.arrays import F8, I1, I4, I8
+from pubsub_cluster.base.arrays import F8, I1, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 
 BELOW, ABOVE, AT = 0, 1, 2

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 
 class Intervals(NamedTuple):

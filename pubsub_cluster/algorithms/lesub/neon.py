@@ -20,7 +20,7 @@ from pubsub_cluster.algorithms.conjunctions import WITH_ATTRIBUTE, Conjunctions
 from pubsub_cluster.algorithms.lesub.gather import everywhere, gathered
 from pubsub_cluster.algorithms.lesub.store import NOTHING, Store, grown
 from pubsub_cluster.algorithms.lesub.tree_kernels import query
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 Operation: TypeAlias = tuple[int, int, int, int]
 """Event type, attribute, comparison, the attribute to compare with or -1."""

@@ -24,7 +24,7 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import (
 )
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.rows import matched_rows
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 
 class Quarantining:

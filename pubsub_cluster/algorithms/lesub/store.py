@@ -11,7 +11,7 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 Array = TypeVar("Array", bound="np.ndarray[Any, Any]")
 WASTE_LEAST = 64

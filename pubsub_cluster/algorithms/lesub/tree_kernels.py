@@ -13,7 +13,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.lesub.counting_kernels import holds
 from pubsub_cluster.algorithms.predicate_kernels import EQ
-from pubsub_cluster.language.arrays import F8, I1, I4, I8
+from pubsub_cluster.base.arrays import F8, I1, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 

@@ -17,7 +17,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms import dimensions
 from pubsub_cluster.algorithms.dimensions import Dimensions
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind

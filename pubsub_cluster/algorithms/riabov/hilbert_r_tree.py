@@ -18,7 +18,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.riabov.packed_tree import Tree, bounded, make_tree
 from pubsub_cluster.algorithms.riabov.spatial import BoxMatcher
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 BRANCH = 40

@@ -17,7 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.riabov.tree_kernels import search
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 BUFFER_BOXES = 1_024
 FOUND_LEAST = 1 << 12

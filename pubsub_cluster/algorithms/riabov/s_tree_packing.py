@@ -23,8 +23,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I4, I8
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.base.errors import CallerError
 
 BRANCH = 40
 """M, "about 40"."""

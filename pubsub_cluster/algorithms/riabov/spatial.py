@@ -9,7 +9,7 @@ import numpy as np
 from pubsub_cluster.algorithms.riabov.boxes import NO_VALUE, boxes_of, columns_of, unsupported_reason
 from pubsub_cluster.algorithms.riabov.packed_tree import Forest, Packer
 from pubsub_cluster.algorithms.row_matcher import RowMatcher
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 

@@ -30,7 +30,7 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     find,
     hash_of,
 )
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from pubsub_cluster.algorithms.list_kernels import piece, release
 from pubsub_cluster.algorithms.predicate_kernels import EQ
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 WIDTH_MAX = 6

@@ -15,8 +15,8 @@ from pubsub_cluster.algorithms.list_kernels import CLASSES
 from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS, EQ
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.statistics import Statistics
-from pubsub_cluster.language.arrays import F8, I4
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I4
+from pubsub_cluster.base.errors import CallerError
 
 CAPACITY_MIN = 64
 BITS = 62

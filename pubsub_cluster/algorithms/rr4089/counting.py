@@ -13,7 +13,7 @@ from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher, Conjuncti
 from pubsub_cluster.algorithms.lists import Lists
 from pubsub_cluster.algorithms.rr4089.counting_kernels import count_hits
 from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase, UsedBytes
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 PREDICATES_MAX = 255

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pubsub_cluster.algorithms.kernel_types import ListArrays
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel
 
 HITS = 1

@@ -17,7 +17,7 @@ from pubsub_cluster.algorithms.rr4089.maintained import MatcherSums, attributes_
 from pubsub_cluster.algorithms.rr4089.paced import PacedMaintenance
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.tuner import messages
 from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED

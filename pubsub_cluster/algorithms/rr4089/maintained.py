@@ -8,7 +8,7 @@ from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089 import schema_kernels as sk
 from pubsub_cluster.algorithms.rr4089.clusters import BITS, Clusters
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.planner.cluster_store import Candidates
 from pubsub_cluster.tuner.planner.clustering import Placements

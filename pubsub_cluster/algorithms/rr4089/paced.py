@@ -12,7 +12,7 @@ import numpy as np
 from pubsub_cluster.algorithms.rr4089.clusters import Clusters
 from pubsub_cluster.algorithms.rr4089.cost import COSTS
 from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, MatcherSums
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.tuner.planner.dynamic import REDISTRIBUTED, Decision, Maintenance
 
 MOVES_PER_ROUND = 50_000

@@ -27,7 +27,7 @@ from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     take,
     width_of,
 )
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 GAIN, MOVERS, SAVED = range(3)

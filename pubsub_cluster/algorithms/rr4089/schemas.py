@@ -6,7 +6,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.rr4089 import schema_kernels as sk
 from pubsub_cluster.algorithms.rr4089.clusters import BITS, Clusters
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 CAPACITY_MIN = 1 << 8
 

@@ -23,7 +23,7 @@ from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED
 from pubsub_cluster.algorithms.rr4089.schema_kernels import GAIN, MOVERS, SAVED
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.tuner.planner.selection import Selection, TableValue
 

@@ -12,7 +12,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
 from pubsub_cluster.algorithms.predicate_kernels import EQ
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 
 STALE_SHARE = 8
 """Estimates are recomputed when the predicate count changes by one part in this many."""

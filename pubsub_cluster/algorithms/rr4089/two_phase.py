@@ -18,7 +18,7 @@ from pubsub_cluster.algorithms.predicate_kernels import COMPARISONS
 from pubsub_cluster.algorithms.rr4089 import check_kernels as hk
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.clusters import Clusters
-from pubsub_cluster.language.arrays import F8, I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 
 SATISFIED_LEAST = 1 << 16
 MATCHES_LEAST = 1 << 12

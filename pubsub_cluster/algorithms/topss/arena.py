@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.topss.counting_kernels import repack
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 
 CAPACITY_MIN = 1 << 10
 SLACK = 4

@@ -10,8 +10,8 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.topss.counting_kernels import WORD_BITS
 from pubsub_cluster.algorithms.topss.predicate_book import CAPACITY_MIN
-from pubsub_cluster.language.arrays import I4, I8, U1
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.errors import CallerError
 
 BYTES_MAX = 1 << 30
 FOUND_LEAST = 1 << 12

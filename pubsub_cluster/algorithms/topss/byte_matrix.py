@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.topss.association import Matrix
 from pubsub_cluster.algorithms.topss.counting_kernels import count_bytes, set_bytes
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 
 
 class ByteMatrix(Matrix):

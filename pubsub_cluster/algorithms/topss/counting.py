@@ -19,8 +19,8 @@ from pubsub_cluster.algorithms.topss.association import Association
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable, unsupported_reason
 from pubsub_cluster.algorithms.topss.recycled import SubscriptionIds
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import Schema
 
 PREDICATES_MAX = 255

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U8
+from pubsub_cluster.base.arrays import I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.text import trailing_zeros
 

@@ -14,7 +14,7 @@ import numpy as np
 from pubsub_cluster.algorithms.topss.arena import Arena
 from pubsub_cluster.algorithms.topss.association import Association, padded
 from pubsub_cluster.algorithms.topss.counting_kernels import append_all, count_lists, remove_from
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 
 
 class GrowableLists(Association):

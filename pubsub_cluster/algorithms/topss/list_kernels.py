@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from pubsub_cluster.algorithms.topss.predicate_book import PredicateColumns
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY, drop_reference, set_bit, take_number
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 COMPARISONS = 6

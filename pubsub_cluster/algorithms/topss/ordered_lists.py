@@ -13,7 +13,7 @@ from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.topss.list_kernels import COMPARISONS, add_all, evaluate, remove_all
 from pubsub_cluster.algorithms.topss.predicate_book import CAPACITY_MIN, Predicates, new_book
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
 
 
 class OrderedLists(Predicates):

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
 
 CAPACITY_MIN = 64
 

@@ -22,8 +22,8 @@ import numpy.typing as npt
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates, new_book
 from pubsub_cluster.algorithms.topss.table_kernels import EMPTY, SLICES, add_all, evaluate, remove_all
-from pubsub_cluster.language.arrays import F8, I4, I8, U1
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import F8, I4, I8, U1
+from pubsub_cluster.base.errors import CallerError
 
 BOUND_MAX = 1 << 20
 BYTES_MAX = 1 << 30

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 
 CAPACITY_MIN = 64
 

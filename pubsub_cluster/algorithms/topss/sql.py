@@ -23,7 +23,7 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.topss.recycled import SubscriptionIds
 from pubsub_cluster.algorithms.topss.sql_databases import Database
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 # The operator compares the event with the constant: `<` is val > event.
 _TESTS = {

@@ -12,8 +12,8 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import CallerError
 
 
 class Database(Protocol):

@@ -14,7 +14,7 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.algorithms.topss.predicate_book import PredicateColumns
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 EMPTY = -1

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 MISSING_TEXTS = frozenset({"", "NA"})
 PACKED_BYTES_MAX = 8

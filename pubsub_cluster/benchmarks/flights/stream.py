@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from pubsub_cluster.benchmarks.flights.dataset import Flights
-from pubsub_cluster.language.errors import ClusterError
+from pubsub_cluster.base.errors import ClusterError
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Matches

@@ -16,7 +16,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ABSENT, Comparison, Conjunctions
 from pubsub_cluster.benchmarks.workloads import draw
-from pubsub_cluster.language.arrays import F8, U8
+from pubsub_cluster.base.arrays import F8, U8
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Domain, Events, Rules, sorted_within
-from pubsub_cluster.language.arrays import I4, U8
+from pubsub_cluster.base.arrays import I4, U8
 
 SET_POOL = 1_000
 SET_SIZE = (2, 20)

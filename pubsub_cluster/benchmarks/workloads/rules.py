@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, decimal_ids
 
 MISSING = np.iinfo(np.int32).min

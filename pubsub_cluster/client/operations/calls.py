@@ -1,7 +1,7 @@
 """The client's calls, as coroutines that `AsyncClient` exposes and `Client` wraps.
 
 Each call waits at most `timeout_s`, retries across lost connections and coordinator restarts, and raises the
-errors of `language.errors`. A resent request keeps its ids so that the cluster can deduplicate it.
+errors of `base.errors`. A resent request keeps its ids so that the cluster can deduplicate it.
 """
 
 from __future__ import annotations
@@ -13,30 +13,30 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.client.batches.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
-from pubsub_cluster.client.batches.encoding import (
+from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
+from pubsub_cluster.api.encoding import (
     Batch,
     Publication,
     answer_of,
     coalesced_publication,
     publication_of,
 )
-from pubsub_cluster.client.batches.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
+from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.client.catalogue import CatalogueCalls, Listed
-from pubsub_cluster.client.changes import KEEP, Keep, Subscription, Validity
-from pubsub_cluster.client.matches import Matches, matches_from_reply
+from pubsub_cluster.api.changes import KEEP, Keep, Subscription, Validity
+from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import QueueCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
-from pubsub_cluster.client.reporting import report_refused
+from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.client.session import Session, ask_in_order
-from pubsub_cluster.client.timestamp_units import UnitCheck
+from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import CallerError, PubSubError
+from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.inputs import payload_of

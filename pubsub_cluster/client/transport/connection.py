@@ -24,7 +24,7 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.client.notifications import ListenKey, listen_key
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     AuthenticationError,
     BusyError,
     ProtocolError,

@@ -11,8 +11,8 @@ from typing import Any, TypeAlias
 import msgspec
 import zmq
 
-from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.language.tenants import check_label
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.protocol.access import TENANT_FRAME, TOKEN_FRAME, token_hash
 
 Credentials: TypeAlias = Mapping[str, Any] | str | os.PathLike[str]

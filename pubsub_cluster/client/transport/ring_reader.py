@@ -11,7 +11,7 @@ import os
 from collections.abc import Mapping, Set
 from typing import Any
 
-from pubsub_cluster.language.errors import ProtocolError
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.protocol.multicast import FILLER, FRAME, framed_size_bytes, is_whole
 
 SHARED_MEMORY = "/dev/shm"

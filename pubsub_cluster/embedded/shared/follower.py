@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from pubsub_cluster.coordinator.storage.checked_json import decode_checked
+from pubsub_cluster.base.errors import CallerError, ClusterError, SegmentError
+from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.embedded.inputs import timestamp_of
 from pubsub_cluster.embedded.shared.view import View
-from pubsub_cluster.language.errors import CallerError, ClusterError, SegmentError
-from pubsub_cluster.language.limits import INT64_MIN
 from pubsub_cluster.protocol.paths import FACTS_FILE
+from pubsub_cluster.shm.files.checked_json import decode_checked
 from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS, IndexState, attach_record, decode_state
 from pubsub_cluster.shm.segments.lease import LeaseProbe
 from pubsub_cluster.shm.segments.owner import Owner, parse_name

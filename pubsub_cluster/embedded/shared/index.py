@@ -12,15 +12,15 @@ from pathlib import Path
 from time import monotonic_ns
 from typing import Any, Self
 
-from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.client.timestamp_units import UnitCheck
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.api.timestamp_units import UnitCheck
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, check_label
 from pubsub_cluster.embedded.inputs import Event, document_of, match_in_batches
 from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.embedded.shared.follower import Follower
 from pubsub_cluster.embedded.shared.reporter import Reporter
 from pubsub_cluster.embedded.shared.view import View
-from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT, check_label
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.paths import default_data_dir

@@ -6,10 +6,10 @@ import contextlib
 import socket
 from pathlib import Path
 
+from pubsub_cluster.base.errors import StartError
+from pubsub_cluster.base.tenants import tenant_key
 from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
 from pubsub_cluster.embedded.shared.view import View
-from pubsub_cluster.language.errors import StartError
-from pubsub_cluster.language.tenants import tenant_key
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.recent import subset
 from pubsub_cluster.protocol.paths import REPORT_SOCKET_NAME, socket_path

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.client.matches import Matches
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import prefix_of, tenant_key
 from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
 from pubsub_cluster.embedded.visible import VisibleEngine
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.tenants import prefix_of, tenant_key
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.shm.catalogue import CatalogueReader

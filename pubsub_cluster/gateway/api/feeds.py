@@ -16,7 +16,7 @@ import msgspec
 
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.responses import problem_of
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 
 FEED_BYTES_MAX = 32 << 20
 EVENT_OVERHEAD_BYTES = 128

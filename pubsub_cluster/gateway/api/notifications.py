@@ -12,7 +12,7 @@ from starlette.types import Send
 
 from pubsub_cluster.gateway.api import listening
 from pubsub_cluster.gateway.http.callers import CurrentCaller
-from pubsub_cluster.language.errors import CallerError, UnknownIdError
+from pubsub_cluster.base.errors import CallerError, UnknownIdError
 from pubsub_cluster.protocol.messages import WINDOW_DEFAULT
 
 WINDOW_MAX = 10_000

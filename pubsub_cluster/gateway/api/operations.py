@@ -18,8 +18,8 @@ from pubsub_cluster.gateway.http.metrics import REGISTRY
 from pubsub_cluster.gateway.http.responses import json_response
 from pubsub_cluster.gateway.login_links import redeem
 from pubsub_cluster.gateway.prometheus import exposition
-from pubsub_cluster.language.errors import CallerError, ClusterError, PubSubError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 
 READY_CACHED_S = 0.5
 READY_WAIT_S_MAX = 2.0

@@ -14,8 +14,8 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.language.errors import CallerError, PubSubError
-from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 

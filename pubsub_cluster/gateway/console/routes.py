@@ -17,8 +17,8 @@ from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.console import expression_text, listing, queues
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.protocol.health import health
 
 Cursor = Annotated[int, Query(ge=0, le=INT64_MAX)]

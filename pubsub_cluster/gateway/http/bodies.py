@@ -14,8 +14,8 @@ from typing import Self
 from starlette.requests import Request
 from starlette.types import Message, Send
 
-from pubsub_cluster.language.errors import BusyError, CallerError
-from pubsub_cluster.language.limits import check_limit
+from pubsub_cluster.base.errors import BusyError, CallerError
+from pubsub_cluster.base.limits import check_limit
 
 BUDGET_BYTES = 128 << 20
 EXEMPT_BYTES = 16 << 10  # smaller bodies are bounded by the number of connections

@@ -21,7 +21,7 @@ from pubsub_cluster.gateway.http.admissions import Admissions, Handler, Started,
 from pubsub_cluster.gateway.http.asgi import CLOSE, AsgiCall, head_of
 from pubsub_cluster.gateway.http.parsing import Incoming, RequestParser
 from pubsub_cluster.gateway.http.responses import SECURITY_HEADERS
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 
 CONNECTIONS_MAX = 2_048
 IDLE_S_MAX = 75  # above the 60 s after which many proxies drop an idle connection

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-from pubsub_cluster.language.errors import ClusterError
+from pubsub_cluster.base.errors import ClusterError
 
 DRAIN_S_MAX = 1.5
 SHUTDOWN_S_MAX = 2

@@ -10,7 +10,7 @@ from typing import Annotated, NamedTuple
 from fastapi import Header, Request
 from starlette.types import Message, Send
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 RESPONSES_MAX = 16_384
 RESPONSES_SIZE_BYTES_MAX = 32 << 20

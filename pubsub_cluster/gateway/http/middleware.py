@@ -28,7 +28,7 @@ from pubsub_cluster.gateway.http.responses import (
 )
 from pubsub_cluster.gateway.http.rights import check_rights, needed_rights
 from pubsub_cluster.gateway.http.uploads import Upload
-from pubsub_cluster.language.errors import AuthenticationError, CallerError, ClusterError, PubSubError
+from pubsub_cluster.base.errors import AuthenticationError, CallerError, ClusterError, PubSubError
 
 OPEN_PATHS = frozenset({"/", "/favicon.ico", "/healthz", "/readyz", "/v1/login"})  # login checks its code
 STATIC_PATH = "/static"

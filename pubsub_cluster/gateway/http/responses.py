@@ -12,7 +12,7 @@ from fastapi import Request, Response
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 
-from pubsub_cluster.language.errors import CallerError, PubSubError
+from pubsub_cluster.base.errors import CallerError, PubSubError
 
 PROBLEM_TYPE = "application/problem+json"
 STATUS_BY_CODE = {

@@ -25,7 +25,7 @@ from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends, rea
 from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.records import Outgoing, dead_letter, document_of, results
 from pubsub_cluster.gateway.kafka.settings import Settings
-from pubsub_cluster.language.errors import ForbiddenError, PubSubError
+from pubsub_cluster.base.errors import ForbiddenError, PubSubError
 
 BATCHES_PENDING_MAX = 128  # more than the cluster can answer within the producer's `linger.ms`
 STOP_S_MAX = 10.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.language.errors import DomainError
+from pubsub_cluster.base.errors import DomainError
 from pubsub_cluster.language.expression import (
     Comparison,
     Computed,

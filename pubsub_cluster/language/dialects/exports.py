@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 
 SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
 RULE_LIST = re.compile(rb'\s*\{\s*("NextToken"\s*:[^,]*,\s*)?"Rules"\s*:\s*\[\s*(\]|\{\s*"[A-Z])')

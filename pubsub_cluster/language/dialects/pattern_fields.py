@@ -22,7 +22,7 @@ from pubsub_cluster.language.expression import (
     Presence,
     Quantified,
 )
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 
 _TEXT_OPERATORS: Final = ("prefix", "suffix", "equals-ignore-case", "wildcard")
 OPERATORS: Final = (*_TEXT_OPERATORS, "anything-but", "numeric", "cidr", "exists", "exactly")

@@ -9,7 +9,7 @@ import json
 import re
 from typing import Any, TypeAlias
 
-from pubsub_cluster.language.errors import ExpressionError, TextSyntaxError
+from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
 from pubsub_cluster.language.positions import check_unicode, error_at
 
 Place: TypeAlias = tuple[int, ...]

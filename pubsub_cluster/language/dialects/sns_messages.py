@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 
 ENVELOPE = "$sns"
 """The member of an event that holds all of the message but its attributes."""

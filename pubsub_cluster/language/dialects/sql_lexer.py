@@ -7,8 +7,8 @@ import math
 import re
 from typing import Any, NamedTuple
 
-from pubsub_cluster.language.budget import check_tokens
-from pubsub_cluster.language.limits import INT64_MIN
+from pubsub_cluster.base.budget import check_tokens
+from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.language.positions import check_unicode, error_at
 
 _KEYWORDS = frozenset({"AND", "OR", "NOT", "BETWEEN", "IN", "LIKE", "ESCAPE", "IS", "NULL"})

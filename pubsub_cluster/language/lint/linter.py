@@ -23,7 +23,7 @@ from pubsub_cluster.language.expression import (
     predicates_of,
     with_full_names,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint import rules
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from itertools import islice
 from typing import Any
 
-from pubsub_cluster.language.errors import shown
+from pubsub_cluster.base.errors import shown
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US

@@ -6,7 +6,7 @@ import math
 import re
 
 from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
-from pubsub_cluster.language.deadline import check_deadline
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
     Arithmetic,
@@ -18,7 +18,7 @@ from pubsub_cluster.language.expression import (
     Within,
 )
 from pubsub_cluster.language.geometry import coordinate_paths, is_within
-from pubsub_cluster.language.raw_batch import Value
+from pubsub_cluster.protocol.batch.raw_batch import Value
 from pubsub_cluster.language.values import is_wide
 
 _VALUE_S = 1e-6

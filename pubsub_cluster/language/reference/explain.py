@@ -29,7 +29,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.mismatches import missing_finding, value_finding
-from pubsub_cluster.language.raw_batch import Value
+from pubsub_cluster.protocol.batch.raw_batch import Value
 from pubsub_cluster.language.reference.naive import Values, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import format_text

@@ -18,8 +18,8 @@ from functools import lru_cache
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from pubsub_cluster.language.errors import CallerError, DomainError
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.errors import CallerError, DomainError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.schema.declarations import check_keys, flag, nearest, number_tree
 from pubsub_cluster.language.timestamps import UNIT_NS, local_timestamp_us

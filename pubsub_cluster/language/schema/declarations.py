@@ -6,7 +6,7 @@ import difflib
 from collections.abc import Mapping
 from typing import Any
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 
 def number_tree(name: str, paths: tuple[str, ...]) -> tuple[Mapping[str, int], tuple[int, ...]]:

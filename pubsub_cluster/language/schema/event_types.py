@@ -19,8 +19,8 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import CallerError, EventError
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, Value, without_events
+from pubsub_cluster.base.errors import CallerError, EventError
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, Value, without_events
 from pubsub_cluster.language.schema.declarations import check_keys, flag
 
 EVENT_TYPE: Final = "event_type"

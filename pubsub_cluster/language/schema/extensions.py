@@ -17,8 +17,8 @@ from typing import Any, Final
 
 import orjson
 
-from pubsub_cluster.language.errors import CallerError, LimitError, SchemaConflictError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.errors import CallerError, LimitError, SchemaConflictError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema.attribute import Attribute, Domain, read_attribute, read_domain
 from pubsub_cluster.language.schema.declarations import check_keys, flag, nearest
 from pubsub_cluster.language.schema.event_types import (

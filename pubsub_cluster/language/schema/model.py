@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from pubsub_cluster.language.errors import CallerError, DomainError
+from pubsub_cluster.base.errors import CallerError, DomainError
 from pubsub_cluster.language.schema.attribute import (
     Attribute,
     Domain,

@@ -16,10 +16,10 @@ from typing import Any, NamedTuple, TypeAlias
 
 import re2
 
-from pubsub_cluster.language.budget import spend_pattern
-from pubsub_cluster.language.deadline import check_deadline
-from pubsub_cluster.language.errors import ExpressionError
-from pubsub_cluster.language.limits import (
+from pubsub_cluster.base.budget import spend_pattern
+from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import (
     LIKE_SEGMENT_MAX,
     LIKE_SEGMENTS_MAX,
     PATTERN_MEMORY_BYTES_MAX,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 
 SEPARATOR, LETTER, SINGLE = range(3)
 """Classes of characters: between words, part of a word, and a word by itself."""

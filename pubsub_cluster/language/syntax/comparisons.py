@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import (
     ELEMENT,
     And,

@@ -30,8 +30,8 @@ import math
 import re
 from typing import Any, Final
 
-from pubsub_cluster.language.budget import spend_expansion
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.budget import spend_expansion
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     COMPARISONS,
@@ -54,7 +54,7 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.language.limits import (
+from pubsub_cluster.base.limits import (
     DEFAULT_LIMITS,
     INT64_MAX,
     INT64_MIN,

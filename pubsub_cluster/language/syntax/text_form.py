@@ -25,7 +25,7 @@ from pubsub_cluster.language.expression import (
     Quantified,
     full_name,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_depth
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.positions import check_unicode
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_lexer import TokenKind

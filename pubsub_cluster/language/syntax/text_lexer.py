@@ -11,8 +11,8 @@ import enum
 import re
 from typing import Any, Final, NamedTuple
 
-from pubsub_cluster.language.budget import check_tokens
-from pubsub_cluster.language.errors import TextSyntaxError
+from pubsub_cluster.base.budget import check_tokens
+from pubsub_cluster.base.errors import TextSyntaxError
 from pubsub_cluster.language.positions import error_at
 
 _CHARACTER_HINTS: Final = {

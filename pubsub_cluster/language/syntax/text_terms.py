@@ -9,7 +9,7 @@ from pubsub_cluster.language.expression import (
     Arithmetic,
     Reference,
 )
-from pubsub_cluster.language.limits import check_depth
+from pubsub_cluster.base.limits import check_depth
 from pubsub_cluster.language.syntax.text_cursor import Cursor
 from pubsub_cluster.language.syntax.text_lexer import (
     TokenKind,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Any, Final
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     COMPARISONS,
@@ -32,7 +32,7 @@ from pubsub_cluster.language.expression import (
     Within,
     paths_of,
 )
-from pubsub_cluster.language.limits import (
+from pubsub_cluster.base.limits import (
     DEFAULT_LIMITS,
     INT64_MAX,
     INT64_MIN,

@@ -18,9 +18,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.language.arrays import I8, U1, U8
-from pubsub_cluster.language.errors import DuplicateIdError, ExpressionError, PubSubError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.arrays import I8, U1, U8
+from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.storage.files import Location, create, names_in, remove, store_json
 from pubsub_cluster.shm.files import layout_folder
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, generation_name, generation_numbers

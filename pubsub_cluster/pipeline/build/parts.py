@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.build.fragments import (
     Fragment,

@@ -19,8 +19,8 @@ from pyspark import TaskContext
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.frames import union_of

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.build import parts
 from pubsub_cluster.pipeline.build.fragments import FragmentWriter, WrittenFile

@@ -22,7 +22,7 @@ from pyspark import TaskContext
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.language.errors import PubSubError, StoreError, error_from_dict
+from pubsub_cluster.base.errors import PubSubError, StoreError, error_from_dict
 from pubsub_cluster.pipeline.storage.files import scratch_folder
 from pubsub_cluster.pipeline.storage.remote import RemotePath, escape_glob
 

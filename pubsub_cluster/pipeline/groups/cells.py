@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from pubsub_cluster.language.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I4, I8, U8
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch import RawBatch, decode_payload, payload_from_columns

@@ -23,8 +23,8 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.arrays import F8, I8
-from pubsub_cluster.language.errors import CallerError, LimitError
+from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.groups.cells import (
     REFUSED,

@@ -18,7 +18,7 @@ from pyspark.sql import DataFrame, DataFrameReader, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.io.bad_files import BadFile, cause_of, is_damage
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, Listing, literal

@@ -14,7 +14,7 @@ from typing import NamedTuple, TypeVar
 
 from pyspark.sql import SparkSession
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.bad_files import BadFile, bad_file, cause_of, plain_path
 from pubsub_cluster.pipeline.io.paths import absolute, has_scheme
 from pubsub_cluster.readers.partitions import Partition, partition_of, table_root

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 
 REASONS_MAX = 1_000
 """Distinct reasons tracked per task; further ones are counted together."""

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, with_members

@@ -14,8 +14,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from pubsub_cluster.language.errors import LimitError, PubSubError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import LimitError, PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import pyarrow as pa
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.protocol.batch import Buffer, Payload, payload_from_columns
 from pubsub_cluster.protocol.batch.from_arrow import utf8_of_arrow

@@ -16,7 +16,7 @@ from pyspark.sql import Column, DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
 from pubsub_cluster.pipeline.io.csv_files import survey_csv, whole_files
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 

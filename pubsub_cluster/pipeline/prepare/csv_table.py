@@ -17,7 +17,7 @@ import pyarrow as pa
 from pyspark.sql import DataFrame
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, DomainKind
 from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files, whole_files
 from pubsub_cluster.pipeline.io.positions import FILE, ROW

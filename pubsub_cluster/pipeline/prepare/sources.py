@@ -13,7 +13,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.io.csv_files import survey_csv
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of

@@ -21,8 +21,8 @@ from pyspark.sql import Column, DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.language.errors import CallerError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.schema.declarations import nearest
 from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pubsub_cluster.language.errors import ClusterError
+from pubsub_cluster.base.errors import ClusterError
 
 CAUSE_SHOWN_MAX = 1_000
 _RAISED = re.compile(r"^(?:Caused by: |: )?((?:\w+\.)*)(\w*(?:Error|Exception): .+)$", re.MULTILINE)

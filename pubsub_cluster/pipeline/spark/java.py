@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.language.errors import StartError
+from pubsub_cluster.base.errors import StartError
 
 JAVA_VERSION_MIN = 17
 JAVA_VERSIONS_MAX = {(3, 5): 17, (4, 1): 21, (4, 3): 25}

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.shm.files.holds import hold, remove_unless_held
 from pubsub_cluster.shm.files.layout_folder import MANIFEST_FILE, generation_name
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, opened

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute, has_scheme, local_path
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath

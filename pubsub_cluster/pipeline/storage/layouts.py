@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 import orjson
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.spark.features import is_connect, is_local
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE, cache_entry, fetch
 from pubsub_cluster.pipeline.storage.files import Location, load_json, locate

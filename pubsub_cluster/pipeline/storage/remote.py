@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import unquote, urlsplit
 
-from pubsub_cluster.language.errors import CallerError, StoreError
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.spark.features import error_condition
 

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.cache import cache_entry, fetch
 from pubsub_cluster.pipeline.storage.files import scratch_folder

@@ -7,7 +7,7 @@ from typing import Any
 from pyspark.sql.datasource import DataSource
 from pyspark.sql.types import StructType
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
 from pubsub_cluster.pipeline.streaming.source_writer import (
     REFUSED,

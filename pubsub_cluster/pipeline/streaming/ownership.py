@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import orjson
 
-from pubsub_cluster.language.errors import CallerError, StoreError
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, STREAM
 from pubsub_cluster.pipeline.outputs import check_output, check_outside

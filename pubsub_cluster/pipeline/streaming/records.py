@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.storage.files import Location, highest_number, load_json, remove, store_json
 from pubsub_cluster.pipeline.storage.layouts import open_generation
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration

@@ -10,7 +10,7 @@ from typing import Any
 from pyspark.sql import Column, DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.output_kinds import CHECKPOINT
 from pubsub_cluster.pipeline.outputs import check_output

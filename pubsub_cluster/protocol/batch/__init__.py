@@ -1,12 +1,12 @@
 """Encoding, validation and decoding of event batches.
 
 Start with `payload`, which encodes a batch as a header and buffers. `validation` checks a received payload,
-and `decode` turns it into the arrays of `language.raw_batch`.
+and `decode` turns it into the arrays of `protocol.batch.raw_batch`.
 """
 
 from __future__ import annotations
 
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,

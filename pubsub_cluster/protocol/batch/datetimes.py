@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.limits import INT64_MAX
+from pubsub_cluster.base.limits import INT64_MAX
 
 TIME_KINDS = ("utc", "local", "date")
 """What a time column holds: instants, times without a zone, or dates."""

@@ -14,10 +14,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.events import EventReader, refuse_count, refuse_several
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,

@@ -16,9 +16,9 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.language.documents import DECODERS
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.events import EventReader
-from pubsub_cluster.language.raw_batch import (
+from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import CallerError, EventError
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.protocol.batch.arrow_values import json_values
 from pubsub_cluster.protocol.batch.text_columns import Utf8Values
 

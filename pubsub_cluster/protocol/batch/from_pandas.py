@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import CallerError, EventError
+from pubsub_cluster.base.errors import CallerError, EventError
 
 _MISSING = ("NAType", "NaTType")
 

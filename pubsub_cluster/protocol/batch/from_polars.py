@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 
 
 def is_polars(given: Any) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.protocol.batch.from_arrow import is_arrow
 from pubsub_cluster.protocol.batch.from_pandas import is_pandas
 from pubsub_cluster.protocol.batch.from_polars import is_polars

@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 from numpy.random import default_rng
 
-from pubsub_cluster.language.arrays import I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.protocol.batch.decode_columns import pick_events
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.batch.datetimes import TIME_KINDS
 from pubsub_cluster.protocol.batch.payload import Buffer

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import compress
 from typing import Any
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
 from pubsub_cluster.readers.source import Source

@@ -15,7 +15,7 @@ from datetime import datetime
 from itertools import islice
 from typing import Any
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.csv_dialect import AMBIGUOUS_NUMBER, CsvDialect, detect_decimal
 from pubsub_cluster.readers.source import Source
 

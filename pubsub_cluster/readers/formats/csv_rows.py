@@ -12,7 +12,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES, CsvDialect, detect_dialect

@@ -10,7 +10,7 @@ import re
 from collections.abc import Generator, Iterator, Sequence
 from typing import TypeVar
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, too_long
 
 _T = TypeVar("_T")

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import detect_encoding

@@ -9,7 +9,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.arrow_values import json_values
 from pubsub_cluster.readers.partitions import partition_of, partition_types, partition_value

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import count
 from typing import Any
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.blocks import Block, parse_line
 from pubsub_cluster.readers.logs import auditd, syslog, web
 from pubsub_cluster.readers.logs.windows import EVENT_END, EVENT_START, Event, as_object, from_tree, from_xml

@@ -6,7 +6,7 @@ import re
 from typing import Any
 from xml.etree import ElementTree
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
 
 Event = dict[str, Any]
 

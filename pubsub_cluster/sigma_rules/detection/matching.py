@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Any, Protocol
 
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.sigma_rules.detection.detector import Answer
 from pubsub_cluster.sigma_rules.detection.event_form import Event

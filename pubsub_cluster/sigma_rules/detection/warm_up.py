@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from pubsub_cluster.language.errors import EventError, PubSubError
+from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.sigma_rules.detection.detector import Answer, Matcher

@@ -12,11 +12,11 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.cli.cluster import doctor_checks as checks
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.resources import Resources
-from pubsub_cluster.language.errors import StartError
 
 
 def test_doctor_lists_every_check(tmp_path: Path) -> None:

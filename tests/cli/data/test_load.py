@@ -12,19 +12,19 @@ from typing import Any, cast
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.cli.data import load as load_module
-from pubsub_cluster.cli.data.batches import Batcher
-from pubsub_cluster.cli.data.listing import described
-from pubsub_cluster.cli.data.load import LoadTotals, load_items
-from pubsub_cluster.cli.main import cli
-from pubsub_cluster.client import Client, Subscription
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     DuplicateIdError,
     EventError,
     LimitError,
     PubSubError,
     ReplyTimeoutError,
 )
+from pubsub_cluster.cli.data import load as load_module
+from pubsub_cluster.cli.data.batches import Batcher
+from pubsub_cluster.cli.data.listing import described
+from pubsub_cluster.cli.data.load import LoadTotals, load_items
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.client import Client, Subscription
 from pubsub_cluster.readers import ReadOptions, SubscriptionReader
 from tests.protocol.test_subscription_lines import plainly
 from tests.support.fake_cluster import FakeCluster

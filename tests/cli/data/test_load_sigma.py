@@ -13,11 +13,11 @@ pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 from click.testing import CliRunner
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli import common
 from pubsub_cluster.cli.data.publish_sigma import LogLines
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Subscription
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.sigma_rules.events import normalise
 from pubsub_cluster.sigma_rules.rules import load_rules
 from tests.cli.data.test_load import RecordingClient

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
 from pubsub_cluster.benchmarks.flights.delimited import as_numbers, read_coded
-from pubsub_cluster.language.errors import CallerError
 from pubsub_cluster.pipeline.prepare import flight_tables
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder, flights_schema
 

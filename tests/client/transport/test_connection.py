@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import BusyError, LimitError, ProtocolError, ReplyTimeoutError
 from pubsub_cluster.client.transport.connection import NOTHING, RESENDS_MAX, Connection, Instructions, Request
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_FRACTION, HEARTBEAT_S, HeartbeatMonitor
-from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, ReplyTimeoutError
 from pubsub_cluster.protocol.messages import Buffer, Op, error_frames, parse_message, reply_frames
 
 SILENCE_S = 2.0

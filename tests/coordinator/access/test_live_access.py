@@ -22,6 +22,7 @@ from pubsub_cluster import (
     QuotaError,
     UnknownIdError,
 )
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, qualified, tenant_key
 from pubsub_cluster.cli.cluster.doctor_checks import check_access
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import session
@@ -29,7 +30,6 @@ from pubsub_cluster.client.blocking import run
 from pubsub_cluster.coordinator.access.rules import RULES
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.language.tenants import TENANT_ATTRIBUTE, qualified, tenant_key
 from pubsub_cluster.protocol.messages import Op
 from tests.external.servers import free_ports
 from tests.support.clusters import next_generation, stopped, wait_until

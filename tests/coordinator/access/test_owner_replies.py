@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.language.errors import ProtocolError
-from pubsub_cluster.language.tenants import DEFAULT_TENANT
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 
 pytestmark = pytest.mark.cluster
 

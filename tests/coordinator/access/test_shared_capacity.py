@@ -7,14 +7,14 @@ import time
 import orjson
 import pytest
 
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.notifications import listeners
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.language.tenants import qualified
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained import process

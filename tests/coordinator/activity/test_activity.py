@@ -3,9 +3,9 @@
 import pytest
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History, Point
 from pubsub_cluster.coordinator.activity.tail import EVENTS_PER_S
-from pubsub_cluster.language.errors import ProtocolError
 from tests.support.clusters import next_generation, wait_until
 
 ROLES = ("publisher", "subscriber", "operator")

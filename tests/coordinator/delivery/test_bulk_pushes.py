@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.client.notifications import notifications_from_bulk, notifications_from_push
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.notifications import pushes
 from pubsub_cluster.coordinator.notifications.listeners import ABSENCE_S_MAX, stream_of
-from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import bulk_frames, parse_message
 from pubsub_cluster.protocol.pushes import Push, encode_push
 from tests.coordinator.delivery.test_dispatcher import Rows, merged_of

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import BusyError, CallerError, LimitError, ProtocolError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.events import batch_headers, publish_queue
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape, BatchShapeCache
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue, joined
-from pubsub_cluster.language.errors import BusyError, CallerError, LimitError, ProtocolError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol.batch import check_payload, payload_from_dicts, payload_from_json
 from pubsub_cluster.protocol.messages import Answer, packed
 

@@ -9,13 +9,13 @@ import msgspec
 import orjson
 import pytest
 
+from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.events import retained as retained_module
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.events.retained import RetainedService
-from pubsub_cluster.language.errors import BusyError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_dicts

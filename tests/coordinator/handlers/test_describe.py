@@ -17,20 +17,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import ProtocolError, StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.client.blocking import each
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.coordinator.handlers import describe as describe_module
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
-from pubsub_cluster.coordinator.subscriptions import handle_order, row_versions
-from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
-from pubsub_cluster.language.errors import ProtocolError, StoreError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX, Op
+from pubsub_cluster.registry import handle_order, row_versions
+from pubsub_cluster.registry.handle_order import HandleOrder
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy

@@ -12,11 +12,18 @@ from typing import Any
 import msgspec
 import pytest
 
+from pubsub_cluster._verification import _values
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.maintenance.backup import exchange, prepare_restore, write_backup
 from pubsub_cluster.coordinator.storage import log_compaction
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import compact, live_changes
-from pubsub_cluster.coordinator.storage.snapshots import (
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.schema.extensions import extended
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import (
     RESTORE_FILE,
     SNAPSHOT_DIR,
     SnapshotInfo,
@@ -25,16 +32,9 @@ from pubsub_cluster.coordinator.storage.snapshots import (
     remove_foreign,
     write_snapshot,
 )
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.schema.extensions import extended
-from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.packed_file import PACKED_FORMAT, PackedWriter, opened
-from pubsub_cluster.verification import _values
 from tests.support.kept_catalogue import (
     SCHEMA,
     change_at_random,

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
+from pubsub_cluster.base.errors import PubSubError, StartError, StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance import layout_import
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.storage.snapshots import newest_snapshot
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import PubSubError, StartError, StoreError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import newest_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.files import layout_folder
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change

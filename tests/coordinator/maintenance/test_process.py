@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster import verification
+from pubsub_cluster import _verification as verification
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.coordinator.maintenance import process
 from pubsub_cluster.coordinator.maintenance.backup import prepare_restore, write_backup
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, live_changes
-from pubsub_cluster.coordinator.storage.snapshots import RESTORE_FILE
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.snapshots import RESTORE_FILE
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.segments.owner import current_owner
 from tests.support.kept_catalogue import change_at_random, contents, new_registry, replayed, table, task_for

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.maintenance.jobs import ATTEMPTS_MAX, Job, MaintenanceService
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from tests.support.collaborators import with_only
 

@@ -7,6 +7,7 @@ from collections import deque
 import msgspec
 import pytest
 
+from pubsub_cluster.base.errors import PoisonBatchError
 from pubsub_cluster.coordinator.scheduling.generations import CATCH_UP_ROWS, assign_partitions
 from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
@@ -23,7 +24,6 @@ from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager, Work
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState, estimate_live
-from pubsub_cluster.language.errors import PoisonBatchError
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.segments.owner import Owner
 from pubsub_cluster.tuner.messages import BuildFailed, Built

@@ -15,6 +15,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from pubsub_cluster.base.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
     BatchDone,
@@ -30,7 +31,6 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
 )
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
-from pubsub_cluster.language.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.workers import messages as wire
 
 SHARDS, REPLICAS = 2, 2

@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog, Committed
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE
-from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE
 
 
 def change(version: int) -> Change:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.maintenance import process
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
@@ -18,9 +19,8 @@ from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage import change_log_format, log_compaction
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.settings_file import read_settings
-from pubsub_cluster.coordinator.storage.watermarks import MARKS_FILE, Marks, Watermarks, read_marks
-from pubsub_cluster.language.errors import StoreError
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change, encode_changes
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Marks, Watermarks, read_marks
 from tests.support.kept_catalogue import table
 
 FORMAT_3 = """

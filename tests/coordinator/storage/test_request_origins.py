@@ -10,15 +10,15 @@ from typing import Any
 import orjson
 import pytest
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.storage import request_origins
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 
 NOT = {"not": {"attr": "b", "op": "=", "value": 1}}

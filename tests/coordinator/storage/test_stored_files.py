@@ -9,20 +9,20 @@ from dataclasses import asdict
 
 import pytest
 
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, AddQueue, OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
 from pubsub_cluster.coordinator.maintenance import backup, process
 from pubsub_cluster.coordinator.storage import log_compaction, sqlite_file
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.settings_file import read_settings, write_settings
-from pubsub_cluster.coordinator.storage.snapshots import remove_foreign
 from pubsub_cluster.coordinator.storage.statistics_file import remove_statistics
-from pubsub_cluster.coordinator.storage.watermarks import Watermarks
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.registry.snapshots import remove_foreign
 from pubsub_cluster.shm.catalogue import store as catalogue_store
 from pubsub_cluster.shm.files import packed_file
 from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.shm.files.watermarks import Watermarks
 from tests.support.kept_catalogue import change_at_random, new_registry, table, task_for
 
 RECEIVER = StoredQueue(1, "ann", "mailer", 0, 0, 0)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from pubsub_cluster.base.errors import BusyError, DuplicateIdError, StoreError
 from pubsub_cluster.coordinator.storage.change_log import Committed
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import (
@@ -15,7 +16,6 @@ from pubsub_cluster.coordinator.subscriptions.change_queue import (
     SLICE_S,
     ChangeQueue,
 )
-from pubsub_cluster.language.errors import BusyError, DuplicateIdError, StoreError
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.files.change_groups import Change
 from tests.coordinator.subscriptions.test_registry import EXPR, content, new_registry

@@ -10,11 +10,7 @@ import msgspec
 import orjson
 import pytest
 
-from pubsub_cluster.coordinator.handlers.describe import describe
-from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.coordinator.subscriptions import registry as registry_module
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     DuplicateIdError,
     ExpressionError,
     LimitError,
@@ -24,10 +20,14 @@ from pubsub_cluster.language.errors import (
     UnknownIdError,
     WindowError,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.coordinator.handlers.describe import describe
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op
+from pubsub_cluster.registry import registry as registry_module
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.store import _SYMBOLS

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 import zmq
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.transport import frontend as module
 from pubsub_cluster.coordinator.transport.frontend import MESSAGES_PER_TURN, TURN_S, Frontend
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest, request_frames
 from pubsub_cluster.protocol.multipart import REQUESTS, multipart_frames
 from tests.support.clusters import wait_until

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 import zmq
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.peers import LOCAL, identity_of
 from pubsub_cluster.coordinator.transport.send_backlog import FOLLOWED_SIZE_BYTES, SendBacklog
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from tests.support.clusters import wait_until
 
 

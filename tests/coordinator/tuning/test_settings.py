@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from pubsub_cluster.base.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.cli.cluster.tune import describe_settings
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
@@ -15,7 +16,6 @@ from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.tuning import settings as settings_module
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
-from pubsub_cluster.language.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.tuner.messages import FrozenTable, Tune
 
 TABLE = {"attributes": ["b", "a"], "slices": [4, 0], "clauses": 7}

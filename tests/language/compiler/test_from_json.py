@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.from_json import LITERALS_KEPT_MAX, JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from tests.support import strategies

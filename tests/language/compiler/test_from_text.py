@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler import from_text as text_compile
 from pubsub_cluster.language.compiler import vocabulary
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.subscription import ExpressionReader, Form
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text

@@ -7,11 +7,11 @@ import itertools
 import pytest
 from hypothesis import given, settings
 
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.compiler.normalise import never, normalise
-from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.reference.normal_form import form_holds

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 
+from pubsub_cluster.base.errors import CallerError, DomainError, ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.compiler.normalise import never, normalise
-from pubsub_cluster.language.errors import CallerError, DomainError, ExpressionError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.reference.normal_form import form_holds

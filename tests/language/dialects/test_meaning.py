@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from pubsub_cluster import Engine, EventError, ExpressionError, LimitError, sns_event
+from pubsub_cluster.base.errors import TextSyntaxError
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.errors import TextSyntaxError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.lint.linter import lint
 from pubsub_cluster.language.reference.naive import holds

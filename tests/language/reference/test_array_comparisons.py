@@ -9,11 +9,11 @@ from collections.abc import Callable
 import pytest
 
 from pubsub_cluster import Engine
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language import arithmetic
 from pubsub_cluster.language.arithmetic import COMPARE, some_pair_compares, values_compare
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Operator
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import compile_within_budget

@@ -9,8 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     DomainError,
     DuplicateIdError,
     EventError,
@@ -20,9 +19,10 @@ from pubsub_cluster.language.errors import (
     UnknownIdError,
     WindowError,
 )
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text

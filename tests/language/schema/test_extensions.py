@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import CallerError, EventError, LimitError, SchemaConflictError
+from pubsub_cluster.base.errors import CallerError, EventError, LimitError, SchemaConflictError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Attribute, Domain, DomainKind, Schema
 from pubsub_cluster.language.schema.event_types import EventType, EventTypes, TypeAttribute

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import ExpressionError, LimitError
-from pubsub_cluster.language.limits import LIKE_SEGMENT_MAX, LIKE_SEGMENTS_MAX, PATTERN_STEPS_MAX
+from pubsub_cluster.base.errors import ExpressionError, LimitError
+from pubsub_cluster.base.limits import LIKE_SEGMENT_MAX, LIKE_SEGMENTS_MAX, PATTERN_STEPS_MAX
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings import match as text_match
 from pubsub_cluster.language.strings.match import TextTest, compile_like, compile_matches, compile_text

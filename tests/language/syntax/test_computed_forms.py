@@ -5,13 +5,13 @@ from random import Random
 import pytest
 
 from pubsub_cluster.algorithms.riabov.boxes import unsupported_reason
+from pubsub_cluster.base.errors import ExpressionError, LimitError, TextSyntaxError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import ExpressionError, LimitError, TextSyntaxError
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import CallerError, ExpressionError, LimitError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, LimitError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.syntax.json_form import (
     expression_from_any,
     expression_from_json,

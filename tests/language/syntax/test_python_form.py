@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 
-from pubsub_cluster.language.errors import ExpressionError, LimitError
+from pubsub_cluster.base.errors import ExpressionError, LimitError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.language.syntax.python_form import Condition, any_attribute, attr, to_expression

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import CallerError, LimitError, TextSyntaxError, error_from_dict
+from pubsub_cluster.base.errors import CallerError, LimitError, TextSyntaxError, error_from_dict
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from pubsub_cluster.language.syntax.wellformed import check_tree

@@ -7,11 +7,11 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.raw_batch import event_values
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, payload_from_columns
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+from pubsub_cluster.protocol.batch.raw_batch import event_values
 from pubsub_cluster.protocol.batch.slicing import pieces_of, slice_payload
 
 COLUMNS: dict[str, Any] = {

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import LimitError, ProtocolError
 from pubsub_cluster.client.transport.ring_reader import RingReader
-from pubsub_cluster.language.errors import LimitError, ProtocolError
 from pubsub_cluster.protocol.multicast import FRAME, Columns, Record, encode_record
 from pubsub_cluster.shm.buffers.broadcast_ring import SHARE_MAX, BroadcastRing
 from pubsub_cluster.shm.segments.segment import current_owner

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm.buffers.counters import CounterReader, CounterSegment, CounterWriter
 from pubsub_cluster.shm.segments.segment import current_owner
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import LimitError, SegmentError
+from pubsub_cluster.base.errors import LimitError, SegmentError
 from pubsub_cluster.protocol.messages import packed
 from pubsub_cluster.shm.buffers.slab import (
     CHUNK_EXTRA_BYTES,

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm import columns as columns_page
 from pubsub_cluster.shm.segments import columns
 from pubsub_cluster.shm.segments.column_plan import Plan, length_symbols, lengths_span, plan

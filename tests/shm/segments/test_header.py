@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import SegmentError, error_from_dict
+from pubsub_cluster.base.errors import SegmentError, error_from_dict
 from pubsub_cluster.shm.segments.header import HEADER_SIZE_BYTES, Stamp, check_stamp, read_stamp, write_stamp
 from pubsub_cluster.shm.segments.segment import Segment, SegmentName, current_owner, unlink_segment
 

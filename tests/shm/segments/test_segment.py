@@ -17,7 +17,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from pubsub_cluster.language.errors import SegmentError
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm.segments.lease import sweep_dead
 from pubsub_cluster.shm.segments.owner import owner_is_alive, process_start_ticks
 from pubsub_cluster.shm.segments.segment import (

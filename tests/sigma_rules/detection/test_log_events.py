@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import EventError
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
-from pubsub_cluster.language.limits import check_limit
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.strings.line_literals import compile_line_filter
 from pubsub_cluster.language.syntax.json_form import expression_from_json

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.embedded import Engine
-from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook

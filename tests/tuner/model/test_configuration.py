@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.tuner.model.configuration import (
     BY_CELL,
     BY_LABEL,

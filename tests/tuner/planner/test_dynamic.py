@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.tuner.messages import Thresholds
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.planner import reparation

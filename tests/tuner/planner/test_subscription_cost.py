@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.batch.decode import decode_payload
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS
 from pubsub_cluster.tuner.planner.subscription_cost import subscription_costs

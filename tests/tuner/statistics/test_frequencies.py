@@ -14,10 +14,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.raw_batch import TextEntries
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.protocol.batch import decode_payload, event_values, payload_from_dicts
+from pubsub_cluster.protocol.batch.raw_batch import TextEntries
 from pubsub_cluster.shm.index.code_space import CodeSpaces, build_code_spaces, gather_predicates
 from pubsub_cluster.tuner.statistics import frequencies_file
 from pubsub_cluster.tuner.statistics.event_rows import accepted_events, join_batches, pick_events

@@ -8,12 +8,12 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.coordinator.subscriptions.registry import Registry
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.raw_batch import AttributeEntries
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.index.code_space import CodeSpaces, build_code_spaces, gather_predicates
 from pubsub_cluster.tuner import process

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.tuner.builder import build_layout
@@ -204,7 +204,7 @@ def test_predicates_that_only_removed_rows_had_go(monkeypatch: pytest.MonkeyPatc
 
 def test_too_many_matches_by_key() -> None:
     """The limit of a batch counts for rows by key."""
-    from pubsub_cluster.language.errors import LimitError
+    from pubsub_cluster.base.errors import LimitError
 
     catalogue = Case([equals(a=1)])
     engine = MatchEngine(catalogue.reader, EMPTY_SCHEMA, Limits(matches_per_batch_max=30_000))

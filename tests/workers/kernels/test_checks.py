@@ -6,10 +6,10 @@ from random import Random
 import msgspec
 import pytest
 
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import LimitError
 from pubsub_cluster.language.geometry import EARTH_RADIUS_M
-from pubsub_cluster.language.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.shm.index.code_space import build_code_spaces, gather_predicates
 from pubsub_cluster.shm.index.layout import empty_layout, frozen
 from pubsub_cluster.workers.delta import keyed as delta_keyed

@@ -8,8 +8,8 @@ import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES, PROBES
 from pubsub_cluster.workers.matching.engine import MatchEngine

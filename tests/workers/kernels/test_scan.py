@@ -13,7 +13,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch import event_values, payload_from_dicts
 from pubsub_cluster.workers.events import names as names_module

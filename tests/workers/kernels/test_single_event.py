@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster import Engine
-from pubsub_cluster.language.errors import EventError, LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import EventError, LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.workers.delta import pairs

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import (
     COMPARISONS,
@@ -24,7 +25,6 @@ from pubsub_cluster.language.expression import (
     Operator,
     Or,
 )
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.tuner.builder import build_layout

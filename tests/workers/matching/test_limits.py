@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from pubsub_cluster.language.errors import ClusterError, LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import ClusterError, LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.delta.bitmaps import BLOCK_EVENTS

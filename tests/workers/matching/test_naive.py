@@ -6,9 +6,9 @@ import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.tuner.builder import build_layout

@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.language.errors import LimitError
-from pubsub_cluster.language.limits import Limits
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns

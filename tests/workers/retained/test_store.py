@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.reference.naive_retained import NaiveRetained

@@ -10,13 +10,13 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.language.strings import needles as text_needles
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
 from pubsub_cluster.language.values import fold
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.workers.strings import cache as text_cache
 from pubsub_cluster.workers.strings import search as text_search
 from pubsub_cluster.workers.strings.automata import FOLDED_MAX, folding

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I1, I4, I8
+from pubsub_cluster.base.arrays import I1, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
 
 OPERATION, IF_TRUE, IF_FALSE, DEPTH, NAME, CONSTANT, FIRST, SECOND = range(8)

@@ -6,7 +6,7 @@ import math
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import F8, U1
+from pubsub_cluster.base.arrays import F8, U1
 from pubsub_cluster.language.geometry import EARTH_RADIUS_M, TOLERANCE_M
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (

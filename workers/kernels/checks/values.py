@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (

@@ -10,7 +10,7 @@ Predicate 0 is constant true. Bits past the last event are undefined and never r
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel
 from pubsub_cluster.workers.kernels.scalars import uint64
 

@@ -6,7 +6,7 @@ intervals stored in a list reject most clauses without reading their literals.
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U4
+from pubsub_cluster.base.arrays import I4, I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ANY_CODE,

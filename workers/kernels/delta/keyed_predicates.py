@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U4
+from pubsub_cluster.base.arrays import I4, I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
 from pubsub_cluster.workers.kernels.delta.keyed_predicates import (
     ConstantSource,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U4
+from pubsub_cluster.base.arrays import I4, I8, U1, U4
 from pubsub_cluster.shm.index import blob
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.tables import Index

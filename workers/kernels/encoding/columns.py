@@ -9,7 +9,7 @@ Integers of every width are read as eight bytes and shifted, so the payload need
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8, U1, U8
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U8
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U2
+from pubsub_cluster.base.arrays import I4, I8, U1, U2
 from pubsub_cluster.workers.kernels.tables import (
     Areas,
     Digits,

@@ -6,7 +6,7 @@ They return a count so that the compiler cannot remove the work.
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.blob import LINE_WORDS
 from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.matching.arguments import LiteralInputs

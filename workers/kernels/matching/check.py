@@ -9,7 +9,7 @@ For a multi-valued attribute (`SEVERAL`), a literal holds if any label passes, a
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
     FLAG_MASK,

@@ -6,7 +6,7 @@ block prefilter (see `prefilter`) are emitted later, after their exact check.
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.shm.index.blob import (
     BYTE_MAX,
     COLUMN_FIRST,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I8, U1, U4
+from pubsub_cluster.base.arrays import I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import kernel
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.matching.scatter import has_option, option_count_of, option_of

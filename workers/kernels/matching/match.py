@@ -13,7 +13,7 @@ stamps ensure that a row is emitted, and a program evaluated, at most once.
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import (
     COLUMN_SHIFT,
     ENTRY_MASK,

@@ -5,7 +5,7 @@ Runs the probing stages of `match` but checks no entry. Workers sample a few eve
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
     FLAG_MASK,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I4, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U8
+from pubsub_cluster.base.arrays import I4, I8, U1, U8
 from pubsub_cluster.shm.buffers.results import (
     ALL_OWNERS,
     COUNTS,

@@ -6,7 +6,7 @@ event is probed while the previous one is still to be checked. A part's several 
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8, U2
+from pubsub_cluster.base.arrays import I4, I8, U2
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.matching.arguments import EventEntries
 from pubsub_cluster.workers.kernels.scalars import int32, int64

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX, is_valid, order_rows
 

@@ -6,7 +6,7 @@ SIMD instructions. They are separate functions so that each is compiled once.
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, U1, U2
+from pubsub_cluster.base.arrays import I4, U1, U2
 from pubsub_cluster.shm.index.blob import (
     BYTE_MAX,
     COLUMN_FIRST,

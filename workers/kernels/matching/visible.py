@@ -7,7 +7,7 @@ sort, which is faster.
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 

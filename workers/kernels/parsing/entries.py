@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import F8, I1, I4, I8
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.arrays import F8, I1, I4, I8
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.scalars import float64, int64
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I1, U1
+from pubsub_cluster.base.arrays import I1, U1
 from pubsub_cluster.workers.kernels import text
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.parsing import tokens

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8, U1
+from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.workers.kernels import text
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.parsing import tokens

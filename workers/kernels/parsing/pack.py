@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I1, I8, U1
+from pubsub_cluster.base.arrays import I1, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import uintp

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I8, U1
+from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import (

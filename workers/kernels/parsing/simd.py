@@ -12,7 +12,7 @@ from typing import Any
 import numba
 from llvmlite import ir
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf
 
 BLOCK_BYTES = 16

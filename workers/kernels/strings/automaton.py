@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U4, U8
+from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.language.arrays import I4, I8, U1, U8
+from pubsub_cluster.base.arrays import I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.strings.automaton import Automata, Folding, search_text

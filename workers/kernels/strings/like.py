@@ -7,7 +7,7 @@ of the text's size, and the few tests that run out are left to the linear search
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import U1
+from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.language.arrays import I8, U1
+from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index

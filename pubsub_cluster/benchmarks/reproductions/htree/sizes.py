@@ -39,7 +39,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
 )
 from pubsub_cluster.benchmarks.workloads.htree import RESOLUTION
 from pubsub_cluster.benchmarks.workloads.htree_ranges import RangeWorkload
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 MILLION, LARGE = 1_000_000, 5_000_000
 SIZES: dict[Scale, tuple[int, ...]] = {

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import WITH_ATTRIBUTE, Comparison, Conjunctions, Core
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 
 COMPARES: dict[Comparison, Callable[..., Any]] = {
     Comparison.LT: np.less,

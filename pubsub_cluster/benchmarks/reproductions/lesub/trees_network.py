@@ -30,7 +30,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     save,
 )
 from pubsub_cluster.benchmarks.workloads.topss import T4
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 SIZE = 10_000
 GOUGH_SIZES = (6, 8, 10, 12, 14, 16, 18, 20)

@@ -31,7 +31,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     save,
 )
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 SIZE: dict[Scale, int] = {"small": 10_000, "paper": 100_000}
 WORKERS = (1, 2, 3, 4)

@@ -27,7 +27,7 @@ import networkx
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8
 
 Bools = npt.NDArray[np.bool_]
 

@@ -35,7 +35,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
 )
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.language.expression import And, Atom, Operator, Or
-from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 SIZES: dict[Scale, tuple[int, ...]] = {
     "small": (1_000, 10_000, 100_000),

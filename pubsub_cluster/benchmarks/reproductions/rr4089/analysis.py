@@ -32,7 +32,7 @@ from pubsub_cluster.benchmarks.reproductions.rr4089 import choice, loads
 from pubsub_cluster.benchmarks.workloads.drift import Drift, drift_schema
 from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree, w0, w1, w2
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.raw_batch import AttributeEntries, NumberEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 SIZE: dict[Scale, int] = {"small": 50_000, "paper": 200_000}
 DRAWN: dict[Scale, int] = {"small": 200_000, "paper": 1_000_000}

@@ -27,7 +27,7 @@ from pubsub_cluster.benchmarks.reproductions.rr4089.example import small_catalog
 from pubsub_cluster.benchmarks.workloads.drift import drift_schema
 from pubsub_cluster.benchmarks.workloads.mixed import ads
 from pubsub_cluster.benchmarks.workloads.papers import w0
-from pubsub_cluster.language.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.planner.clustering import Placements
 from pubsub_cluster.tuner.planner.dynamic import Decision

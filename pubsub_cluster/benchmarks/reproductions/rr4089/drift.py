@@ -43,7 +43,7 @@ from pubsub_cluster.benchmarks.reproductions.rr4089.drift_verdicts import (
     throughput,
 )
 from pubsub_cluster.benchmarks.workloads.drift import FULL_SIZE, OLD_H, Drift, drift_schema, drift_skew
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 
 SIZE: dict[Scale, int] = {"small": 150_000, "paper": FULL_SIZE}
 STEPS = 12

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Conjunctions, brute_force
-from pubsub_cluster.language.arrays import F8
+from pubsub_cluster.base.arrays import F8
 
 CHECKED = 1_000
 """Subscriptions that are compared with brute force."""

@@ -34,7 +34,7 @@ from pubsub_cluster.benchmarks.reproductions.topss.measures import (
     part,
 )
 from pubsub_cluster.benchmarks.workloads.topss import T4
-from pubsub_cluster.language.errors import CallerError
+from pubsub_cluster.base.errors import CallerError
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS = 10

@@ -9,11 +9,11 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.durable import intake
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.notifications.notifications import Merged
-from pubsub_cluster.language.tenants import qualified
 from pubsub_cluster.protocol.queues import QueueSettings
 
 NAMES = ["a", "ab", "abc", "b", "é", "éa"]

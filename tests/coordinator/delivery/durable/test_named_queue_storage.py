@@ -9,6 +9,7 @@ from contextlib import closing
 import msgspec
 import pytest
 
+from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, consumers, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
@@ -16,7 +17,6 @@ from pubsub_cluster.coordinator.delivery.durable.shares import Record
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
-from pubsub_cluster.language.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.protocol.blocks import Block, Row
 from tests.coordinator.delivery.durable.test_outbox_losses import execute
 from tests.support.outbox_driver import OutboxDriver

@@ -9,11 +9,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
+from pubsub_cluster.base.errors import LimitError, ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue, StoredShare
-from pubsub_cluster.language.errors import LimitError, ProtocolError
 from tests.support.outbox_driver import stage
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")

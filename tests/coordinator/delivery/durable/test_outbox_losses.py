@@ -12,11 +12,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.language.errors import StoreError
-from pubsub_cluster.language.tenants import qualified
 from tests.support.outbox_driver import OutboxDriver
 
 FORMAT_1 = """

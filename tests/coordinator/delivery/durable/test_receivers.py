@@ -14,6 +14,8 @@ from typing import Any
 import orjson
 import pytest
 
+from pubsub_cluster.base.errors import BusyError, LimitError, ProtocolError, StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, intake, outbox_store, service
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState
@@ -23,8 +25,6 @@ from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.storage.sqlite_checks import write_state
-from pubsub_cluster.language.errors import BusyError, LimitError, ProtocolError, StoreError
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from tests.support.collaborators import with_only
 from tests.support.outbox_driver import keep
 

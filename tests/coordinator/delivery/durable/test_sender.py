@@ -6,9 +6,9 @@ from collections import defaultdict
 
 import pytest
 
+from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.client.notifications import notifications_from_bulk, notifications_from_push
 from pubsub_cluster.coordinator.delivery.durable import sender
-from pubsub_cluster.language.errors import ProtocolError
 from pubsub_cluster.protocol.messages import parse_message
 from pubsub_cluster.protocol.pushes import decode_durable_push
 from tests.coordinator.delivery.durable.test_receivers import Bench

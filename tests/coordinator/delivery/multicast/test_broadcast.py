@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 import zmq
 
+from pubsub_cluster.base.errors import LimitError, StartError
 from pubsub_cluster.coordinator.delivery.multicast.broadcast import (
     MESSAGE_SIZE_BYTES_MAX,
     QUEUED_MESSAGES_MAX,
     Broadcast,
 )
 from pubsub_cluster.coordinator.transport.sockets import bind
-from pubsub_cluster.language.errors import LimitError, StartError
 from pubsub_cluster.protocol.multicast import LIFE_SIZE_BYTES, token_topic, whole_topic
 from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
 from pubsub_cluster.shm.segments.segment import current_owner

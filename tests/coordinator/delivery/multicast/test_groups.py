@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.delivery.multicast.groups import (
     AGAIN_S,
     FAILURE_PAUSE_S,
@@ -26,7 +27,6 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
     Membership,
 )
 from pubsub_cluster.coordinator.notifications.listeners import Listeners
-from pubsub_cluster.language.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueReader

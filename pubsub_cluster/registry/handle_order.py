@@ -10,7 +10,7 @@ from bisect import bisect_left
 
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8, U8
+from pubsub_cluster.base.arrays import I8, U8
 
 FOLLOWED_ROWS_MAX = 1 << 20  # in one go: about 5 ms
 

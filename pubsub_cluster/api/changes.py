@@ -17,8 +17,7 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.errors import (
     CallerError,
     ExpressionError,
     LimitError,
@@ -27,6 +26,7 @@ from pubsub_cluster.language.errors import (
     WindowError,
     error_from_dict,
 )
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.messages import Fields, Message, check_field_names

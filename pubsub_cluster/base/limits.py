@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pubsub_cluster.language.errors import LimitError
+from pubsub_cluster.base.errors import LimitError
 
 INT64_MIN = -(2**63)
 INT64_MAX = 2**63 - 1

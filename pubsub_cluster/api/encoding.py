@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
-from pubsub_cluster.language.errors import CallerError, EventError, LimitError
+from pubsub_cluster.base.errors import CallerError, EventError, LimitError
 from pubsub_cluster.protocol.batch.dense import DenseColumns, coalesced_columns, dense_columns
 from pubsub_cluster.protocol.batch.inputs import payload_of as payload_of
 from pubsub_cluster.protocol.batch.payload import single_document, trimmed_to

@@ -16,7 +16,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.language.errors import ProtocolError, PubSubError, error_from_dict
+from pubsub_cluster.base.errors import ProtocolError, PubSubError, error_from_dict
 from pubsub_cluster.protocol.messages import Answer, Buffer, Message
 
 SPLIT_IDS_MIN = 64  # fewer are faster to decode one by one

@@ -16,11 +16,8 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.coordinator.storage.change_log import ADDED
-from pubsub_cluster.language.budget import Budget, NotQuick, QuickBudget
-from pubsub_cluster.language.compiler.normalise import never
-from pubsub_cluster.language.compiler.vocabulary import Conjunction
-from pubsub_cluster.language.errors import (
+from pubsub_cluster.base.budget import Budget, NotQuick, QuickBudget
+from pubsub_cluster.base.errors import (
     DuplicateIdError,
     ExpressionError,
     LimitError,
@@ -28,7 +25,11 @@ from pubsub_cluster.language.errors import (
     SegmentError,
     UnknownIdError,
 )
-from pubsub_cluster.language.limits import Limits, check_limit
+from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.base.tenants import MARK, qualified, tenant_of
+from pubsub_cluster.coordinator.storage.change_log import ADDED
+from pubsub_cluster.language.compiler.normalise import never
+from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.predicate import NormalForm
@@ -43,7 +44,6 @@ from pubsub_cluster.language.subscription import (
     owned_form,
     window_given,
 )
-from pubsub_cluster.language.tenants import MARK, qualified, tenant_of
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed

@@ -15,7 +15,7 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.language.errors import StoreError
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.shm.files.packed_file import write_atomically
 from pubsub_cluster.system.fault_points import fault_point
 

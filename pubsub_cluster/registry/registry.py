@@ -13,26 +13,26 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.coordinator.storage.snapshots import Snapshot
-from pubsub_cluster.coordinator.subscriptions.handle_order import HandleOrder
-from pubsub_cluster.coordinator.subscriptions.metadata import MetadataTable
-from pubsub_cluster.coordinator.subscriptions.row_versions import RowVersions
-from pubsub_cluster.coordinator.subscriptions.staging import (
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import PubSubError, StartError, UnknownIdError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
+from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.subscription import ExpressionReader, owned_form
+from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.handle_order import HandleOrder
+from pubsub_cluster.registry.metadata import MetadataTable
+from pubsub_cluster.registry.row_versions import RowVersions
+from pubsub_cluster.registry.snapshots import Snapshot
+from pubsub_cluster.registry.staging import (
     Answer,
     LiveSubscription,
     Pace,
     Staged,
     Staging,
 )
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import PubSubError, StartError, UnknownIdError
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader, owned_form
-from pubsub_cluster.language.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
-from pubsub_cluster.language.values import check_name
-from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import IdIndex

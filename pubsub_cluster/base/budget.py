@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextvars import ContextVar, copy_context
 from typing import Any, Final, TypeVar
 
-from pubsub_cluster.language.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
 
 TOKENS_PER_NODE: Final = 12
 EXPANDED_STRINGS: Final = 8

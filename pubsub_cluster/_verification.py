@@ -4,7 +4,7 @@ Handles and layout rows are compared in full. For a random sample of subscriptio
 compared with the catalogue, and the matching engine with the naive matcher on events built from the sample's
 constants.
 
-Runs as a separate process, like `coordinator.maintenance.process`: ``python -m pubsub_cluster.verification``.
+Runs as a separate process, like `coordinator.maintenance.process`: ``python -m pubsub_cluster._verification``.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.client.batches.encoding import payload_of
+from pubsub_cluster.api.encoding import payload_of
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.base.tenants import restricted, tenant_key, tenant_of
 from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.errors import PubSubError
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
-from pubsub_cluster.language.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.language.tenants import restricted, tenant_key, tenant_of
 from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of

@@ -12,7 +12,7 @@ import hashlib
 import re
 from typing import Any, NamedTuple, TypeVar
 
-from pubsub_cluster.language.errors import CallerError, ExpressionError
+from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 
 DEFAULT_TENANT = "default"

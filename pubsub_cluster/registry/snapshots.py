@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.arrays import I8
-from pubsub_cluster.language.errors import PubSubError, StoreError
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import PubSubError, StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
 from pubsub_cluster.protocol.paths import make_directory

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pubsub_cluster.client.changes import Subscription
-from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.language.errors import PubSubError
-from pubsub_cluster.language.user_warnings import RefusedEventWarning, SubscriptionWarning, warn
+from pubsub_cluster.api.changes import Subscription
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.user_warnings import RefusedEventWarning, SubscriptionWarning, warn
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:

@@ -134,7 +134,7 @@ class EventError(CallerError):
 
 
 class LimitError(CallerError):
-    """A limit of `pubsub_cluster.language.limits` is reached; `fields` has ``limit_name``."""
+    """A limit of `pubsub_cluster.base.limits` is reached; `fields` has ``limit_name``."""
 
     code = "limit"
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.arrays import I4
+from pubsub_cluster.base.arrays import I4
 
 SLICE_ROWS = 16_384  # about a millisecond
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.client.matches import Matches
-from pubsub_cluster.language.errors import PubSubError
+from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.protocol.batch.inputs import is_frame, payload_of
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.python_values import fields_of

@@ -1,4 +1,0 @@
-"""Prepares batches of events for sending.
-
-Start with `encoding`.
-"""
