@@ -4,7 +4,7 @@ Handles and layout rows are compared in full. For a random sample of subscriptio
 compared with the catalogue, and the matching engine with the naive matcher on events built from the sample's
 constants.
 
-Runs as a separate process, like `coordinator.maintenance.process`: ``python -m pubsub_cluster._verification``.
+Runs as a separate process, like `coordinator.maintenance.process`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import orjson
 from pubsub_cluster.api.encoding import payload_of
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.base.tenants import restricted, tenant_key, tenant_of
+from pubsub_cluster.base.tenants import tenant_key, tenant_of
 from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
@@ -32,6 +32,7 @@ from pubsub_cluster.language.expression import And, Atom, Expression, Not, Opera
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.subscription import restricted
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import check_payload

@@ -7,7 +7,7 @@ self-contained, so a restarted worker needs no history. A segment is written bef
 from __future__ import annotations
 
 import enum
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -242,3 +242,10 @@ FromWorker: TypeAlias = (
 encode = msgspec.msgpack.encode
 decode_to_worker = msgspec.msgpack.Decoder(ToWorker).decode
 decode_from_worker = msgspec.msgpack.Decoder(FromWorker).decode
+
+
+class ReaderWork(NamedTuple):
+    """What a `SharedIndex` has counted in a whole layout: the work per event, by kind."""
+
+    generation: int
+    work: tuple[float, float, float]

@@ -47,12 +47,12 @@ from pubsub_cluster.registry.snapshots import (
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.store import rows_for
+from pubsub_cluster.shm.files.backup_file import BACKUP_KIND, check_backup_path
 from pubsub_cluster.shm.files.change_groups import NO_CHANGES, Change, read_groups, write_groups
-from pubsub_cluster.shm.files.packed_file import MAGIC, PackedFile, PackedWriter, opened
+from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, free_shared_bytes
 from pubsub_cluster.system.fault_points import fault_point
 
-BACKUP_KIND = "backup"
 CAPACITY_GROWTH = 4
 
 
@@ -84,32 +84,6 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
         write_groups(file, kept_groups(connection, task.store_path, found))
         size_bytes = file.finish(facts)
     return {**{name: facts[name] for name in ("version", "subscriptions")}, "size_bytes": size_bytes}
-
-
-def check_backup_path(path: Path) -> None:
-    """Refuse to overwrite anything except a backup or an empty file."""
-    if not path.exists():
-        return
-    head = b"none"
-    if path.is_file():  # a device or a pipe is not even read
-        with path.open("rb") as file:
-            head = file.read(len(MAGIC))
-    if head not in (b"", MAGIC) or _is_of_another_kind(path):
-        raise StoreError(
-            "the path already exists and is not a backup",
-            seen=str(path),
-            limit="a new path or an existing backup",
-            remedy="Nothing was changed. Choose another path, or remove the existing one.",
-        )
-
-
-def _is_of_another_kind(path: Path) -> bool:
-    """Return whether a file is an intact snapshot, layout part or the like. A damaged backup is not."""
-    try:
-        with opened(path, BACKUP_KIND):
-            return False
-    except StoreError as error:
-        return bool(error.limit == BACKUP_KIND)
 
 
 def _check_not_reserved(task: MaintenanceTask) -> None:

@@ -39,9 +39,6 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
 from pubsub_cluster.shm.files.change_groups import (
-    SUBSCRIBE,
-    UNSUBSCRIBE,
-    UPDATE,
     Change,
     decode_changes,
     encode_changes,
@@ -51,7 +48,6 @@ from pubsub_cluster.system.fault_points import fault_point
 
 STORE_FILE = "catalogue.sqlite"
 QUEUED_GROUPS_MAX = 1_024
-ADDED = {SUBSCRIBE: 1, UPDATE: 0, UNSUBSCRIBE: -1}  # subscriptions, by operation
 DAMAGE_REMEDY = (
     "The file is damaged. Put back a copy of the data directory, or restore a backup into a new one."
 )

@@ -7,7 +7,7 @@ shards and weighted by the tuner's cost constants, these give an observed cost t
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
@@ -29,13 +29,6 @@ def cost_ratio_of(work: F8, summary: dict[str, Any]) -> float | None:
         return None
     cost_ns = float(work @ _prices(summary["constants"]))
     return cost_ns / max(float(summary["expected_cost_per_event"]), NEGLIGIBLE_NS)
-
-
-class ReaderWork(NamedTuple):
-    """What a `SharedIndex` has counted in a whole layout: the work per event, by kind."""
-
-    generation: int
-    work: tuple[float, float, float]
 
 
 @dataclass(slots=True)

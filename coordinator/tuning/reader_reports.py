@@ -14,9 +14,10 @@ import numpy as np
 
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.transport.backend import Backend
-from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork, cost_ratio_of
+from pubsub_cluster.coordinator.tuning.layout_reports import cost_ratio_of
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.tuner import messages as wire
+from pubsub_cluster.workers.messages import ReaderWork
 
 Datagram: TypeAlias = tuple[wire.ReaderReport, ReaderWork | None]
 

@@ -19,12 +19,12 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.interface import WHY_COMPUTED
 from pubsub_cluster.base.arrays import F8, I8
-from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 
 UNNAMED = -1.0
 """A text that no subscription names."""

@@ -16,9 +16,9 @@ import numpy as np
 
 from pubsub_cluster.algorithms.registry import MATCHERS, make_matcher
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import payload_from_dicts

@@ -14,8 +14,8 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 
 WHY_COMPUTED = "ANY, ALL, IS, WITHIN, array positions and arithmetic need the default engine"
 

@@ -9,9 +9,9 @@ import numpy as np
 
 from pubsub_cluster.algorithms.interface import WHY_COMPUTED, Catalogue, Matches, by_event, refuse_handle
 from pubsub_cluster.language.expression import Expression, has_computed
-from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
 
 
 class Naive:

@@ -13,9 +13,9 @@ from pubsub_cluster.algorithms.naive import holding
 from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 
 
 class RowMatcher(ABC):

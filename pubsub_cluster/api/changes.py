@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 import orjson
@@ -267,3 +267,19 @@ def _result(result: Any) -> dict[str, Any] | PubSubError:
         if isinstance(body, dict)
         else ProtocolError("a failed result has no `error` field", seen=result)
     )
+
+
+class Listed(NamedTuple):
+    """A subscription of the catalogue.
+
+    Attributes
+    ----------
+    id : str
+    handle : int
+    expression : str or dict
+        As its owner wrote it: text form or JSON form.
+    """
+
+    id: str
+    handle: int
+    expression: Any

@@ -1,1 +1,1 @@
-"""What every layer uses: errors, warnings, limits, tenant names and array types. It imports no other package."""
+"""What every layer uses: errors, warnings, limits, tenant names and array types."""

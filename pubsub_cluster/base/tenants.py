@@ -12,8 +12,7 @@ import hashlib
 import re
 from typing import Any, NamedTuple, TypeVar
 
-from pubsub_cluster.base.errors import CallerError, ExpressionError
-from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.base.errors import CallerError
 
 DEFAULT_TENANT = "default"
 MARK = "\x1e\x1f"
@@ -21,7 +20,6 @@ MARK = "\x1e\x1f"
 TENANT_ATTRIBUTE = f"{MARK}tenant"
 _LABEL = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}")
 _PREFIX = re.compile(f"{MARK}({_LABEL.pattern})/")
-_AND_OF_TWO = -4  # in `NormalForm.program`
 _Name = TypeVar("_Name")
 
 
@@ -91,24 +89,3 @@ def tenant_key(tenant: str) -> int:
     if tenant == DEFAULT_TENANT:
         return 0
     return 1 + (int.from_bytes(hashlib.sha256(tenant.encode()).digest()[:8], "little") >> 2)
-
-
-def restricted(form: NormalForm, tenant: str) -> NormalForm:
-    """Return a normal form with the tenant's equality; the default tenant has none.
-
-    Raises
-    ------
-    ExpressionError
-        The form uses the reserved attribute.
-    """
-    key = tenant_key(tenant)
-    if not key or form.clauses == ():
-        return form
-    if any(TENANT_ATTRIBUTE in (one.attribute, one.other) for one in form.predicates):
-        raise ExpressionError("this attribute name is reserved", seen=TENANT_ATTRIBUTE)
-    literal = 2 * len(form.predicates)
-    equality = Predicate(PredicateKind.RANGE, TENANT_ATTRIBUTE, ValueKind.NUMBER, key, key)
-    predicates = (*form.predicates, equality)
-    if form.clauses is None:
-        return NormalForm(predicates, None, (*form.program, literal, _AND_OF_TWO))
-    return NormalForm(predicates, tuple([(*clause, literal) for clause in form.clauses]))

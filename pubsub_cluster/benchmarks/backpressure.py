@@ -16,6 +16,7 @@ import time
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.benchmarks import timeline
 from pubsub_cluster.benchmarks.changers import Changer, Changers
 from pubsub_cluster.benchmarks.churn import BATCH, CLIENTS, RATE, loaded_cluster, note
@@ -24,7 +25,6 @@ from pubsub_cluster.benchmarks.open_loop import for_seconds
 from pubsub_cluster.benchmarks.timeline_report import Report, add_options
 from pubsub_cluster.client import Client
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
-from pubsub_cluster.base.arrays import F8
 
 WORKLOAD, SEED = "W0", 1
 CAPACITY_PASSES, CAPACITY_PASS_S = 3, 1.5

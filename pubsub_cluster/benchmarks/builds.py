@@ -14,11 +14,11 @@ import time
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
-from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.index.layout import LayoutArrays

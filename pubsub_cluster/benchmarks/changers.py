@@ -9,11 +9,11 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.cluster_level import expressions
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.client import Client
-from pubsub_cluster.base.errors import PubSubError
 
 STEPS_PER_SECOND = 5
 LIVE_STEPS = 10

@@ -11,8 +11,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 
 COUNT_BITS = 24
 MULTIPLIER = 0x2545F4914F6CDD1D

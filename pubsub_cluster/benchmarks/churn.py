@@ -29,6 +29,7 @@ import orjson
 import psutil
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums, disk, pauses
 from pubsub_cluster.benchmarks.changers import (
     LIVE_STEPS,
@@ -53,7 +54,6 @@ from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
 from pubsub_cluster.client import Client
-from pubsub_cluster.base.arrays import I8
 
 CSV = "churn"
 RATE = 20_500  # the target and a little: who offers just that measures a few less

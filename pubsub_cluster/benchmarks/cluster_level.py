@@ -21,13 +21,13 @@ import numpy as np
 import psutil
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import ParallelKernels
 from pubsub_cluster.benchmarks.measure import Answer, Run, interleaved, ratio
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.client.operations.calls import PENDING_MAX
-from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.shm.segments.owner import list_segments
 
 _PR_SET_TIMERSLACK, _PR_GET_TIMERSLACK = 29, 30

@@ -20,6 +20,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.benchmarks.delivery_cluster import deliver
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads.rules import Rules
@@ -28,7 +29,6 @@ from pubsub_cluster.coordinator.delivery.multicast.calibration_process import me
 from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, MulticastRule, decide
 from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
-from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
 from pubsub_cluster.tuner.multicast.builder import BuiltGroups, build_groups

@@ -16,11 +16,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.cluster_level import expressions
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX
 
 PROCESSES = 2

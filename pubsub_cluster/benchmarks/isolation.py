@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.base.errors import CallerError, LimitError
 
 PAUSE_S = 0.002  # between the well-behaved client's requests
 WINDOW_S = 1.0

@@ -19,12 +19,12 @@ from pathlib import Path
 import orjson
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import read_flights
 from pubsub_cluster.benchmarks.flights.stream import publish_flights
 from pubsub_cluster.benchmarks.record import Figure, write
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 

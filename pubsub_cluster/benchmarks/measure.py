@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.record import range_of
-from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.system.memory import release_memory
 
 Answer = Callable[[], I8]

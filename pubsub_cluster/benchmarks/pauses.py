@@ -16,11 +16,11 @@ from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks.changers import POOL, pool, raise_first
 from pubsub_cluster.benchmarks.cluster_level import await_generation, expressions, rest
 from pubsub_cluster.benchmarks.standstill import watching
 from pubsub_cluster.client import Client
-from pubsub_cluster.base.arrays import I8
 
 FOLDED = 5_000
 """Subscriptions that a fold takes in, and that leave with the next epoch."""

@@ -23,6 +23,7 @@ import numpy as np
 import psutil
 import pyarrow.parquet as pq
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.bare_engines import BareEngines
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
@@ -31,7 +32,6 @@ from pubsub_cluster.benchmarks.levels import load
 from pubsub_cluster.benchmarks.pipeline_statistics import check, write_events
 from pubsub_cluster.benchmarks.record import Figure, range_of, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.build.statistics import count_files
 from pubsub_cluster.pipeline.match import match_events, match_files

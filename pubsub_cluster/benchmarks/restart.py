@@ -19,13 +19,13 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.churn import BATCH, CSV, load, note
 from pubsub_cluster.benchmarks.cluster_level import RETUNE_INTERVAL_S, rest
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.base.arrays import I8
 
 TARGET = "<= 5"
 KINDS = {

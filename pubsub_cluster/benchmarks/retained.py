@@ -17,12 +17,12 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 import orjson
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.record import Figure, write
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import Payload, payload_from_columns, payload_from_json

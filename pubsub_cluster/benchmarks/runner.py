@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.engines.memory_floor import Floor, lines_per_event, work_per_event
@@ -25,7 +26,6 @@ from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved, ratio
 from pubsub_cluster.benchmarks.rivals import BASELINES, BaselineRun, make_baseline
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
-from pubsub_cluster.base.arrays import I8
 
 BATCH = 1_000
 SAMPLE_FIRST = 1 << 30  # the tuner's events are others than the timed ones

@@ -19,10 +19,10 @@ import numpy as np
 import orjson
 import psutil
 
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.benchmarks.workloads.service import LEVELS, REGIONS, SERVICES, WORDS
 from pubsub_cluster.client.transport.credentials import login_for
 from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 
 TIMEOUT_S = 300.0

@@ -12,8 +12,8 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.client import Client
 from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.client import Client
 
 INTERVAL_S = 1.0
 TIMEOUT_S = 120.0

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.timeline import Phase
 from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.benchmarks.timeline import Phase
 
 PANELS: tuple[tuple[str, str, Callable[[Phase], F8]], ...] = (
     ("worker CPU,\nµs/event", "log", lambda phase: phase.worker_us()),

@@ -22,6 +22,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
 from pubsub_cluster.benchmarks.measure import Answer, Run
@@ -31,7 +32,6 @@ from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.benchmarks.workloads.htree import HTree
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.workers.calibration.measure import measure_steps
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.api.changes import KEEP, Subscription
+from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.client.durable import AsyncDurableListener, DurableListener
 from pubsub_cluster.client.listener import AsyncListener, Listener
-from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.client.pending import AsyncPending, Pending
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems

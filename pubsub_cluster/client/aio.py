@@ -16,8 +16,9 @@ from functools import partial
 from types import TracebackType
 from typing import Any, overload
 
-from pubsub_cluster.api.encoding import Batch
 from pubsub_cluster.api.changes import Validity
+from pubsub_cluster.api.encoding import Batch
+from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -26,7 +27,6 @@ from pubsub_cluster.client.pending import AsyncPending
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import NOTHING, Instructions, Request
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Credentials, Login, login_for
-from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.protocol.messages import (
     ACKNOWLEDGED_MAX,
     ALL_OWNERS,

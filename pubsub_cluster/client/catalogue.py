@@ -8,12 +8,13 @@ from contextlib import aclosing
 from functools import partial
 from itertools import islice
 from types import MappingProxyType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 import orjson
 
 from pubsub_cluster.api.changes import (
     ITEMS_PER_REQUEST,
+    Listed,
     Subscription,
     encode_item,
     encode_items,
@@ -23,8 +24,6 @@ from pubsub_cluster.api.changes import (
     with_restart_remedy,
 )
 from pubsub_cluster.api.reporting import report_findings
-from pubsub_cluster.client.session import Sender, Session, ask_in_order
-from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -32,6 +31,8 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     UnknownIdError,
 )
+from pubsub_cluster.client.session import Sender, Session, ask_in_order
+from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
@@ -45,22 +46,6 @@ from pubsub_cluster.protocol.messages import (
 
 REQUESTS_IN_FLIGHT = 4
 _Part = TypeVar("_Part", bound=Sequence[Any])
-
-
-class Listed(NamedTuple):
-    """A subscription of the catalogue.
-
-    Attributes
-    ----------
-    id : str
-    handle : int
-    expression : str or dict
-        As its owner wrote it: text form or JSON form.
-    """
-
-    id: str
-    handle: int
-    expression: Any
 
 
 class _Entry:

@@ -13,9 +13,9 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
+from pubsub_cluster.api.changes import Validity
 from pubsub_cluster.api.encoding import Batch
 from pubsub_cluster.client.blocking import each, run
-from pubsub_cluster.api.changes import Validity
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner

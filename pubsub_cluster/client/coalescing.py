@@ -17,9 +17,9 @@ import numpy as np
 
 from pubsub_cluster.api.encoding import Batch, Publication
 from pubsub_cluster.api.matches import Matches, matches_from_reply, split_reply
+from pubsub_cluster.base.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
-from pubsub_cluster.base.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.protocol.messages import Op
 
 PARTS_IN_FLIGHT = 5

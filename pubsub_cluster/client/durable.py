@@ -15,9 +15,9 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.base.errors import ClusterError
 from pubsub_cluster.client.listener import AsyncListener, BaseListener, Listener, NotificationQueue
 from pubsub_cluster.client.notifications import Notification
-from pubsub_cluster.base.errors import ClusterError
 
 KEYS_MAX = 65_536
 """Number of recent notification keys kept for deduplication."""

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification, head_of, notifications_from_record
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED
 from pubsub_cluster.protocol.multicast import Record
 

@@ -10,9 +10,9 @@ from collections.abc import Generator
 from typing import Any
 
 from pubsub_cluster.api.encoding import Publication
-from pubsub_cluster.client.blocking import run
 from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.api.reporting import report_refused
+from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 

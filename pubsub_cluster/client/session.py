@@ -18,6 +18,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mappi
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
+from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.client.durable import BaseDurableListener, EventKeys
 from pubsub_cluster.client.gaps import GapResolver
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
@@ -41,7 +42,6 @@ from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
 from pubsub_cluster.client.transport.sockets import Transport
-from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, MISSED_MAX, UNMATCHED, Buffer, Message, Op
 
 # How long to wait for a missing socket file, in case the cluster is starting.

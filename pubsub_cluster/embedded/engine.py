@@ -13,6 +13,7 @@ import orjson
 from pubsub_cluster.api.changes import (
     KEEP,
     Keep,
+    Listed,
     Subscription,
     Validity,
     expression_json,
@@ -24,7 +25,6 @@ from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.client.catalogue import Listed
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import (
     Event,

@@ -14,11 +14,11 @@ import orjson
 
 from pubsub_cluster.base.errors import StartError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
-from pubsub_cluster.coordinator.maintenance.backup import BACKUP_KIND, check_backup_path
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.registry.registry import given_window
 from pubsub_cluster.shm.catalogue.rows import window_of
+from pubsub_cluster.shm.files.backup_file import BACKUP_KIND, check_backup_path
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change, read_groups, write_groups
 from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 

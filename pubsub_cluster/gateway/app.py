@@ -14,6 +14,7 @@ from fastapi.responses import FileResponse
 from fastapi.staticfiles import StaticFiles
 from starlette.exceptions import HTTPException
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api import (
     checks,
@@ -33,7 +34,6 @@ from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
-from pubsub_cluster.base.errors import CallerError
 
 STATIC_DIR = Path(__file__).parent / "console" / "static"
 _PROBLEM = {

@@ -9,8 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from pubsub_cluster.language.expression import Operator
-from pubsub_cluster.protocol.batch.raw_batch import Value
-from pubsub_cluster.language.values import is_wide, nearest_float, number_key, number_of_key
+from pubsub_cluster.language.values import Value, is_wide, nearest_float, number_key, number_of_key
 
 COMPARE: dict[Operator, Callable[[Any, Any], bool]] = {
     Operator.EQ: operator.eq,

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.expression import Path, full_name, relative
-from pubsub_cluster.protocol.batch.raw_batch import Value
+from pubsub_cluster.language.values import Value
 
 Node: TypeAlias = "Value | list[Node] | dict[str, list[Node]] | None"
 

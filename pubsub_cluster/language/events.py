@@ -13,14 +13,13 @@ from datetime import date, time, timedelta
 from itertools import repeat
 from typing import Any, NoReturn, TypeAlias
 
-from pubsub_cluster.language.documents import repair_key, repair_text
 from pubsub_cluster.base.errors import DomainError, EventError, LimitError, PubSubError
-from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.protocol.batch.raw_batch import Value
+from pubsub_cluster.language.documents import repair_key, repair_text
+from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import iso_text
-from pubsub_cluster.language.values import check_name, is_wide, utf8_size_bytes
+from pubsub_cluster.language.values import Value, check_name, is_wide, utf8_size_bytes
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
 

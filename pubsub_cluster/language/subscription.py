@@ -12,19 +12,20 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.budget import Budget
+from pubsub_cluster.base.errors import ExpressionError, WindowError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, ConjunctionCompiler
-from pubsub_cluster.base.errors import ExpressionError, WindowError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
-from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.base.tenants import MARK, restricted, tenant_of
 
 DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction
+_AND_OF_TWO = -4  # in `NormalForm.program`
 
 
 class ExpressionReader:
@@ -155,3 +156,24 @@ def check_finite(metadata: Any) -> None:
                 limit="finite numbers",
                 remedy="Remove it, or write it as a string.",
             )
+
+
+def restricted(form: NormalForm, tenant: str) -> NormalForm:
+    """Return a normal form with the tenant's equality; the default tenant has none.
+
+    Raises
+    ------
+    ExpressionError
+        The form uses the reserved attribute.
+    """
+    key = tenant_key(tenant)
+    if not key or form.clauses == ():
+        return form
+    if any(TENANT_ATTRIBUTE in (one.attribute, one.other) for one in form.predicates):
+        raise ExpressionError("this attribute name is reserved", seen=TENANT_ATTRIBUTE)
+    literal = 2 * len(form.predicates)
+    equality = Predicate(PredicateKind.RANGE, TENANT_ATTRIBUTE, ValueKind.NUMBER, key, key)
+    predicates = (*form.predicates, equality)
+    if form.clauses is None:
+        return NormalForm(predicates, None, (*form.program, literal, _AND_OF_TWO))
+    return NormalForm(predicates, tuple([(*clause, literal) for clause in form.clauses]))

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
+from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -23,6 +24,7 @@ from pubsub_cluster.base.errors import CallerError, ExpressionError, LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.base.tenants import unqualified
 
+Value: TypeAlias = bool | int | float | str
 _TWO_63 = 2.0**63
 
 

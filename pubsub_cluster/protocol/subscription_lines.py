@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 import orjson
 
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.dialects.exports import exported_item, is_export
-from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem
 

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.base.errors import EventError, PubSubError
+from pubsub_cluster.language.documents import decode_json
 
 
 @dataclass(slots=True)

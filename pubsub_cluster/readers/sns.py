@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from pubsub_cluster.language.dialects.sns_messages import ENVELOPE, sns_event
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.dialects.sns_messages import ENVELOPE, sns_event
 from pubsub_cluster.readers.blocks import Block, parse_line
 from pubsub_cluster.readers.source import Source, encode_record
 

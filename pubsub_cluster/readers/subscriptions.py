@@ -8,9 +8,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.exports import RULE_LIST
-from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line

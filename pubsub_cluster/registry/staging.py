@@ -27,7 +27,6 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.base.tenants import MARK, qualified, tenant_of
-from pubsub_cluster.coordinator.storage.change_log import ADDED
 from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.lint.findings import findings_to_json
@@ -47,7 +46,7 @@ from pubsub_cluster.language.subscription import (
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
+from pubsub_cluster.shm.files.change_groups import ADDED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 
 _SUBSCRIBE_KEYS = frozenset({"id", "expr", "owner", "valid_from", "valid_until", "metadata"})
 _UPDATE_KEYS = _SUBSCRIBE_KEYS - {"owner"}

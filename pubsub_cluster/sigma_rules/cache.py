@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from pubsub_cluster import language
-from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.sigma_rules.documents import rule_files
 from pubsub_cluster.sigma_rules.logsources import LogSource, LogSources
 from pubsub_cluster.sigma_rules.rules import Rule, RuleSet, Unloaded, load_rules

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Operator, Or
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Operator, Or
 
 Where: TypeAlias = Mapping[str, tuple[str | int, ...]]
 """Each field has one of its values. True stands for any value, and False for a missing field."""

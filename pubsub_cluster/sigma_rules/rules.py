@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
-from pubsub_cluster.language.expression import And, Atom, Expression, Not, Or
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.expression import And, Atom, Expression, Not, Or
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.sigma_rules.documents import Document, read_documents
 from pubsub_cluster.sigma_rules.logsources import LogSource, LogSources, default_logsources

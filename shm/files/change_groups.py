@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
 SUBSCRIBE, UPDATE, UNSUBSCRIBE = 1, 2, 3
+ADDED = {SUBSCRIBE: 1, UPDATE: 0, UNSUBSCRIBE: -1}  # subscriptions, by operation
 GROUP_CHANGES = 1_000
 """Changes per group; writing one blocks other writers for a few milliseconds."""
 _GROUP = "changes-"

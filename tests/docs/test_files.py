@@ -14,15 +14,22 @@ from pubsub_cluster.cli.reference import walk
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "docs").rglob("*.md"))
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *MANUAL]
-PACKAGES = [file.parent.name for file in ROOT.glob("*/__init__.py") if file.parent.name != "tests"]
-FOLDERS = "|".join([*PACKAGES, "tests", "docs", "examples", r"\.ci"])
+PACKAGE = ROOT / "pubsub_cluster"
+PACKAGES = [file.parent.name for file in PACKAGE.glob("*/__init__.py")]
+FOLDERS = "|".join([*PACKAGES, "pubsub_cluster", "tests", "docs", "examples", r"\.ci"])
 
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
 @cache
 def source() -> str:
-    return "\n".join(file.read_text() for name in PACKAGES for file in (ROOT / name).rglob("*.py"))
+    nested = [file for name in PACKAGES for file in (PACKAGE / name).rglob("*.py")]
+    return "\n".join(file.read_text() for file in (*nested, *PACKAGE.glob("*.py")))
+
+
+def located(name: str) -> Path:
+    """Pages give source paths relative to the package, and others relative to the repository."""
+    return PACKAGE / name if (PACKAGE / name).exists() else ROOT / name
 
 
 @cache
@@ -47,7 +54,7 @@ def anchors(page: Path) -> set[str]:
 @each_page
 def test_paths_and_links_resolve(page: Path) -> None:
     named = re.findall(rf"`((?:{FOLDERS})/[\w./-]*)`", page.read_text())
-    assert [name for name in named if not (ROOT / name).exists()] == []
+    assert [name for name in named if not located(name).exists()] == []
     assert [path for path, _ in links(page) if not path.exists()] == []
     assert [anchor for path, anchor in links(page) if anchor and anchor not in anchors(path)] == []
 
@@ -56,7 +63,7 @@ def test_paths_and_links_resolve(page: Path) -> None:
 def test_names_are_defined_where_the_page_says(page: Path) -> None:
     for name, path in re.findall(rf"`([\w.]+)` in\s`((?:{FOLDERS})/[\w/]+\.py)`", prose(page)):
         for part in name.split("."):
-            assert re.search(rf"(class |def |\n){part}\b", (ROOT / path).read_text()), (name, path)
+            assert re.search(rf"(class |def |\n){part}\b", located(path).read_text()), (name, path)
     if page.parent.name == "internals":
         names = re.findall(r"`([A-Z][\w.]+)`", prose(page))
         assert [name for name in names if not set(name.split(".")) <= source_words()] == []

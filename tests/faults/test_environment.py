@@ -26,7 +26,7 @@ from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks
 from tests.support.clusters import wait_until
 
-ROOT = Path(__file__).parent.parent.parent
+PACKAGE = Path(__file__).parents[2] / "pubsub_cluster"
 DISK_SIZE_BYTES = 3 << 20
 HERE = Path(__file__).parent
 
@@ -271,14 +271,15 @@ def test_a_restart_goes_on_from_the_clock_that_was_told(
 def test_nothing_but_validity_looks_at_the_wall_clock() -> None:
     """Every wait and time limit is by the monotonic clock, so a step of the other one moves none of them."""
     users = []
-    for folder in ("coordinator", "client", "workers", "tuner", "shm", "system"):
-        for path in sorted((ROOT / folder).rglob("*.py")):
+    for folder in ("coordinator", "client", "workers", "tuner", "shm", "system", "registry", "api"):
+        for path in sorted((PACKAGE / folder).rglob("*.py")):
             for node in ast.walk(ast.parse(path.read_text())):
                 if isinstance(node, ast.Attribute) and node.attr in ("time", "time_ns", "now", "utcnow"):
-                    users.append(f"{path.relative_to(ROOT)}: {ast.unparse(node)}")
+                    users.append(f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}")
     # The others tell operators since when is counted, and when statistics were imported.
-    modules = ("components", "storage/clock", "storage/clock", "storage/statistics_file")
+    modules = ("components", "storage/statistics_file")
     expected = [f"coordinator/{module}.py: time.time_ns" for module in modules]
+    expected += ["registry/clock.py: time.time_ns"] * 2
     # Tokens expire across restarts, and the console's charts show the time of day.
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.

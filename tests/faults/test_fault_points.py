@@ -61,8 +61,8 @@ def test_who_comes_by_dies_once(tmp_path: Path, point: str, said: str) -> None:
 def test_the_runner_names_points_that_exist_and_all_of_them() -> None:
     lists = [names for kinds in POINTS.values() for names in kinds] + list(RESTORE_POINTS.values())
     named = {name for names in lists for name in names.split()}
-    folders = ("coordinator", "shm", "system", "tuner", "workers")
-    sources = (path for folder in folders for path in (ROOT / folder).rglob("*.py"))
+    folders = ("coordinator", "registry", "shm", "system", "tuner", "workers")
+    sources = (path for folder in folders for path in (ROOT / "pubsub_cluster" / folder).rglob("*.py"))
     text = "\n".join(path.read_text() for path in sources)
     marked = {part.split('"')[0] for part in text.split('fault_point("')[1:]}
     assert named <= marked

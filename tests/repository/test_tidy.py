@@ -17,23 +17,9 @@ import pytest
 pytestmark = pytest.mark.xdist_group("tidy")  # every module is read and taken apart once
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = (
-    "language",
-    "shm",
-    "workers",
-    "tuner",
-    "coordinator",
-    "gateway",
-    "client",
-    "sigma_rules",
-    "readers",
-    "protocol",
-    "system",
-    "pipeline",
-    "algorithms",
-    "cli",
-    "benchmarks",
-)
+PACKAGE = ROOT / "pubsub_cluster"
+LINKED = ("cli", "coordinator", "shm", "tuner", "workers")
+FOLDERS = tuple(path.parent.name for path in PACKAGE.glob("*/__init__.py"))
 
 # Third-party packages that only these places may import.
 CONFINED = {
@@ -68,10 +54,9 @@ CONFINED = {
 
 @cache
 def sources() -> tuple[Path, ...]:
-    """Every module of the package, in the folders where git has it."""
-    found = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
-    found += (ROOT / "pubsub_cluster" / "embedded").glob("*.py")
-    return tuple(sorted([*found, *(ROOT / "pubsub_cluster").glob("*.py")]))
+    """Every module of the package."""
+    nested = [path for folder in FOLDERS for path in (PACKAGE / folder).rglob("*.py")]
+    return tuple(sorted([*nested, *PACKAGE.glob("*.py")]))
 
 
 @cache
@@ -101,7 +86,7 @@ def spared() -> Iterator[None]:
 
 
 def name_of(path: Path) -> str:
-    return str(path.relative_to(ROOT))
+    return str(path.relative_to(ROOT)).removeprefix("pubsub_cluster/")
 
 
 def imports(path: Path) -> Iterator[tuple[str, int, int]]:
@@ -195,16 +180,11 @@ def test_no_kernel_uses_fastmath() -> None:
                 assert isinstance(node.value, ast.Constant) and node.value.value is False, name_of(path)
 
 
-def test_the_package_list_is_complete() -> None:
-    """A package that is missing from pyproject.toml works here and is silently absent from the wheel."""
-    setuptools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    on_disk = {f"pubsub_cluster{name}" for name in ("", ".embedded", ".embedded.shared", ".preview")}
-    for folder in FOLDERS:
-        for init in (ROOT / folder).rglob("__init__.py"):
-            on_disk.add("pubsub_cluster." + ".".join(init.parent.relative_to(ROOT).parts))
-    assert set(setuptools["packages"]) == on_disk | {"pubsub_cluster.docs"}
-    mapped = {name: folder for name, folder in setuptools["package-dir"].items() if name != "pubsub_cluster"}
-    assert mapped == {f"pubsub_cluster.{folder}": folder for folder in (*FOLDERS, "docs")}
+def test_top_level_folders_are_mapped_into_the_package() -> None:
+    """The mapping builds a complete wheel even from an archive without symlinks."""
+    mapped = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-dir"]
+    expected = {f"pubsub_cluster.{folder}": folder for folder in (*LINKED, "docs")}
+    assert mapped == {"pubsub_cluster": "pubsub_cluster", **expected}
 
 
 def test_every_module_is_in_a_package() -> None:
@@ -212,10 +192,9 @@ def test_every_module_is_in_a_package() -> None:
     assert not lonely
 
 
-def test_the_links_lead_to_the_folders() -> None:
-    for folder in FOLDERS:
-        link = ROOT / "pubsub_cluster" / folder
-        assert link.is_symlink() and os.readlink(link) == f"../{folder}"
+def test_only_required_top_level_folders_are_symlinked() -> None:
+    links = {path.name: os.readlink(path) for path in PACKAGE.iterdir() if path.is_symlink()}
+    assert links == {folder: f"../{folder}" for folder in LINKED}
 
 
 def test_tests_do_not_sleep_for_long() -> None:

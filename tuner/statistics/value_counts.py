@@ -14,13 +14,12 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I8, U8
-from pubsub_cluster.language.values import number_of_key
+from pubsub_cluster.language.values import Value, number_of_key
 from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,
     TextEntries,
-    Value,
 )
 from pubsub_cluster.tuner.interning import mixed
 from pubsub_cluster.tuner.statistics.event_rows import text_list

@@ -19,9 +19,9 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.events import FlatEvent, flatten_event
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.schema.event_types import checked_batch
 from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
+from pubsub_cluster.protocol.batch.event_types import checked_batch
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries, event_values
 from pubsub_cluster.protocol.batch.row_times import with_times

@@ -10,9 +10,9 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ABSENT, Comparison, Conjunctions
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered, TwoPhase
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.benchmarks.engines.predicates import Tests, mark, passes, tests_of
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules
-from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel
 
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.base.errors import ClusterError
+from pubsub_cluster.benchmarks.flights.dataset import Flights
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Matches

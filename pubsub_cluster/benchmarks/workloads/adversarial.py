@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Domain, Events, Rules, interval_rules
-from pubsub_cluster.base.arrays import I4, U8
 
 SHAPES = {
     "giant-cluster": "all subscriptions share their only equality; a range of 1 % decides",

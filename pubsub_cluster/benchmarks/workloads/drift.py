@@ -15,9 +15,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import Domain, Events, Rules, interval_rules
-from pubsub_cluster.base.arrays import I4
 
 ATTRIBUTES, DOMAIN, PREDICATES, SKEWED_DOMAIN = 32, 35, 5, 2
 FULL_SIZE, FULL_RATE = 3_000_000, 50.0

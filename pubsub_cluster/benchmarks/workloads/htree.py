@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import Domain, Events, Rules, interval_rules
-from pubsub_cluster.base.arrays import I4
 
 RESOLUTION = 1 << 14
 PLANTED_EVERY = 100

@@ -20,9 +20,9 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.htree.ranges import Ranges, equal_sized
+from pubsub_cluster.base.arrays import F8, I2
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.htree import PLANTED_EVERY, RESOLUTION, STEP
-from pubsub_cluster.base.arrays import F8, I2
 
 NORMAL_MEAN, NORMAL_VARIANCE = 0.5, 0.02
 PARETO_LEAST, PARETO_ALPHA = 0.5, 2.0

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ABSENT, Comparison, Conjunctions
-from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.base.arrays import F8, U8
+from pubsub_cluster.benchmarks.workloads import draw
 
 
 @dataclass(frozen=True)

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Domain, Events, Rules, sorted_within
-from pubsub_cluster.base.arrays import I4, U8
 
 SET_POOL = 1_000
 SET_SIZE = (2, 20)

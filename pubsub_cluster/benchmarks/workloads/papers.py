@@ -11,9 +11,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import TOP, Domain, Events, Rules, interval_rules
-from pubsub_cluster.base.arrays import I4
 
 
 @dataclass(frozen=True)

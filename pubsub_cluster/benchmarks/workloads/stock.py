@@ -27,9 +27,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import F8, I4
 from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.benchmarks.workloads.rules import TOP, Domain, Events, Rules, interval_rules
-from pubsub_cluster.base.arrays import F8, I4
 
 ATTRIBUTES = ("bst", "name", "quote", "volume")
 KINDS = ("B", "S", "T")

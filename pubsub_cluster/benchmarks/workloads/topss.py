@@ -16,8 +16,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.benchmarks.workloads import draw
 from pubsub_cluster.base.arrays import F8, U8
+from pubsub_cluster.benchmarks.workloads import draw
 
 OPERATORS = np.array([Comparison.LT, Comparison.GT, Comparison.EQ, Comparison.NE], np.int8)
 SMALL, MEDIUM, BIG = (1, 250), (250, 10_000), (10_000, 100_000)

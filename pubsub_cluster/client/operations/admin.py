@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, Literal, TypeAlias
 
-from pubsub_cluster.client.session import Session
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, ReplyTimeoutError, error_from_dict
+from pubsub_cluster.client.session import Session
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, Message, Op
 
 RESIZE_TIMEOUT_S = 120.0

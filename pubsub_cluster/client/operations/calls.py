@@ -13,7 +13,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
+from pubsub_cluster.api.changes import KEEP, Keep, Listed, Subscription, Validity
 from pubsub_cluster.api.encoding import (
     Batch,
     Publication,
@@ -21,22 +21,22 @@ from pubsub_cluster.api.encoding import (
     coalesced_publication,
     publication_of,
 )
-from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
-from pubsub_cluster.client.catalogue import CatalogueCalls, Listed
-from pubsub_cluster.api.changes import KEEP, Keep, Subscription, Validity
 from pubsub_cluster.api.matches import Matches, matches_from_reply
+from pubsub_cluster.api.reporting import report_refused
+from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
+from pubsub_cluster.api.timestamp_units import UnitCheck
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.client.catalogue import CatalogueCalls
+from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import QueueCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
-from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.client.session import Session, ask_in_order
-from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.inputs import payload_of

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.api.encoding import Batch
 from pubsub_cluster.api.splitting import split_batch
-from pubsub_cluster.api.changes import expression_json
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.messages import Op

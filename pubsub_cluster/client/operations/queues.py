@@ -9,10 +9,10 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
-from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from pubsub_cluster.client.session import Session
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.schema import Domain, Schema
 from pubsub_cluster.language.schema.event_types import EventType, TypeAttribute
 from pubsub_cluster.protocol.messages import Op

@@ -23,7 +23,6 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.base.errors import (
     AuthenticationError,
     BusyError,
@@ -33,6 +32,7 @@ from pubsub_cluster.base.errors import (
     ReplyTimeoutError,
     error_from_dict,
 )
+from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.protocol.messages import (
     BULK,
     ERROR,

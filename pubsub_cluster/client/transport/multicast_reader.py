@@ -12,8 +12,8 @@ from typing import Any
 
 import zmq
 
-from pubsub_cluster.client.transport.ring_reader import RingReader
 from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.client.transport.ring_reader import RingReader
 from pubsub_cluster.protocol.multicast import (
     LIFE_SIZE_BYTES,
     RECORD_SIZE_BYTES_MAX,

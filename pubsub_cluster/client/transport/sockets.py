@@ -23,9 +23,9 @@ from typing import Any
 import zmq
 from zmq.utils.monitor import recv_monitor_message
 
+from pubsub_cluster.base.errors import AuthenticationError, CallerError
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
-from pubsub_cluster.base.errors import AuthenticationError, CallerError
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
 

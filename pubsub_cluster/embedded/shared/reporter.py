@@ -8,12 +8,12 @@ from pathlib import Path
 
 from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.base.tenants import tenant_key
-from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
 from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.recent import subset
 from pubsub_cluster.protocol.paths import REPORT_SOCKET_NAME, socket_path
 from pubsub_cluster.tuner import messages as wire
+from pubsub_cluster.workers.messages import ReaderWork
 
 INTERVAL_NS = 50_000_000
 COUNT_INTERVAL_NS = 1_000_000_000  # counting costs as much as matching the sample again

@@ -7,7 +7,6 @@ import numpy as np
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import prefix_of, tenant_key
-from pubsub_cluster.coordinator.tuning.layout_reports import ReaderWork
 from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Payload, check_payload
@@ -18,6 +17,7 @@ from pubsub_cluster.shm.index.state import IndexState, read_settings
 from pubsub_cluster.shm.segments.owner import Owner, SegmentName
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.matching.ids import RowIds
+from pubsub_cluster.workers.messages import ReaderWork
 
 
 class View:

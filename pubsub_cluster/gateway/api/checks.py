@@ -12,13 +12,13 @@ from fastapi import APIRouter, Request, Response
 from pydantic import Field
 
 from pubsub_cluster.api.changes import expression_json
+from pubsub_cluster.base.errors import BusyError, CallerError, EventError
+from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.gateway.api.models import Dialect, Expression, RequestBody
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.responses import json_response
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.base.errors import BusyError, CallerError, EventError
-from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.language.reference.explain import explain as explain_expression
 from pubsub_cluster.language.reference.explain import explanation_to_json
 from pubsub_cluster.language.schema import Schema

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 
 BLOCK_BYTES = 1 << 18

@@ -11,6 +11,8 @@ import numpy as np
 from fastapi import APIRouter, Query, Request, Response
 
 from pubsub_cluster.api.matches import matches_from_reply
+from pubsub_cluster.base.errors import CallerError, LimitError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.transport.connection import Request as ClusterRequest
 from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Published, raw_body
@@ -19,8 +21,6 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, json_body, problem_of
-from pubsub_cluster.base.errors import CallerError, LimitError
-from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.messages import Answer
 

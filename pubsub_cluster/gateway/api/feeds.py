@@ -14,9 +14,9 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.responses import problem_of
-from pubsub_cluster.base.errors import PubSubError
 
 FEED_BYTES_MAX = 32 << 20
 EVENT_OVERHEAD_BYTES = 128

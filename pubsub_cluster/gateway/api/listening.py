@@ -16,13 +16,13 @@ import weakref
 import zlib
 from functools import partial
 
+from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, gap_event, problem_event, sse
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.callers import Caller
-from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError
 from pubsub_cluster.protocol.messages import ALL_OWNERS
 
 FEEDS_MAX = 2_048

@@ -9,10 +9,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, Subscription
-from pubsub_cluster.gateway.api.documents import documents_of
-from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -22,6 +19,9 @@ from pubsub_cluster.base.errors import (
     error_from_dict,
 )
 from pubsub_cluster.base.limits import check_limit
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.api.documents import documents_of
+from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.protocol.batch.payload import json_bytes
 from pubsub_cluster.protocol.subscription_lines import read_item

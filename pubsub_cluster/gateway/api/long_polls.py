@@ -9,11 +9,11 @@ from collections.abc import Iterator
 
 from starlette.requests import ClientDisconnect, Request
 
+from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.client.queue_items import QueueItems
 from pubsub_cluster.gateway.http.callers import CALLERS_MAX, Caller
 from pubsub_cluster.gateway.http.connections import CONNECTIONS_MAX
 from pubsub_cluster.gateway.http.draining import Drain
-from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.protocol.queues import Receive
 
 STEP_S = 1.0  # below `DRAIN_S_MAX`, so a stopping gateway leaves no request at the coordinator

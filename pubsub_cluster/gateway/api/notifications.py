@@ -10,9 +10,9 @@ from fastapi import APIRouter, Header, Query, Request, Response
 from fastapi.responses import StreamingResponse
 from starlette.types import Send
 
+from pubsub_cluster.base.errors import CallerError, UnknownIdError
 from pubsub_cluster.gateway.api import listening
 from pubsub_cluster.gateway.http.callers import CurrentCaller
-from pubsub_cluster.base.errors import CallerError, UnknownIdError
 from pubsub_cluster.protocol.messages import WINDOW_DEFAULT
 
 WINDOW_MAX = 10_000

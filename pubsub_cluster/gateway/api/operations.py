@@ -11,6 +11,8 @@ from fastapi.responses import PlainTextResponse
 from prometheus_client import generate_latest
 from pydantic import Field
 
+from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.http.callers import CurrentCaller
@@ -18,8 +20,6 @@ from pubsub_cluster.gateway.http.metrics import REGISTRY
 from pubsub_cluster.gateway.http.responses import json_response
 from pubsub_cluster.gateway.login_links import redeem
 from pubsub_cluster.gateway.prometheus import exposition
-from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
-from pubsub_cluster.base.tenants import DEFAULT_TENANT
 
 READY_CACHED_S = 0.5
 READY_WAIT_S_MAX = 2.0

@@ -7,13 +7,13 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 from fastapi import APIRouter, Query, Request, Response
 
+from pubsub_cluster.base.errors import CallerError, UnknownQueueError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.gateway.api import queue_models as models
 from pubsub_cluster.gateway.api.queue_models import documented
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.responses import json_response
-from pubsub_cluster.base.errors import CallerError, UnknownQueueError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.queues import (
     RECEIVE_DEFAULT,

@@ -7,6 +7,8 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Query, Request, Response
 from starlette.convertors import PathConvertor, register_url_convertor
 
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.loading import load_body, store
 from pubsub_cluster.gateway.api.models import Loaded, Stored, SubscriptionItem, SubscriptionPage, raw_body
@@ -14,8 +16,6 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.base.errors import CallerError, PubSubError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
 

@@ -6,10 +6,10 @@ import asyncio
 import time
 from typing import Any
 
-from pubsub_cluster.client.aio import AsyncClient
-from pubsub_cluster.gateway.console.expression_text import summary
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.console.expression_text import summary
 
 PAGE_ITEMS = 50
 SEARCH_S_MAX = 1.5

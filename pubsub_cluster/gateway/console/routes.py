@@ -12,13 +12,13 @@ import msgspec
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.console import expression_text, listing, queues
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
-from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.protocol.health import health
 
 Cursor = Annotated[int, Query(ge=0, le=INT64_MAX)]

@@ -11,13 +11,13 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.api.changes import expression_json
-from pubsub_cluster.gateway.console.listing import described
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.console.listing import described
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import And, Expression
-from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.language.reference.explain import explain, miss_count, tree_lines
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_any

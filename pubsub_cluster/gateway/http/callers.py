@@ -15,10 +15,10 @@ from typing import Annotated, Any
 
 from fastapi import Depends, Request
 
-from pubsub_cluster.client.aio import AsyncClient
-from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.http.publishing import PublishingClient
 
 CALLERS_MAX = 512
 TIMEOUT_S = 30.0

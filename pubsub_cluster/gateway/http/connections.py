@@ -16,12 +16,12 @@ from typing import Any, cast
 from uvicorn import Config
 from uvicorn.server import ServerState
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.admissions import Admissions, Handler, Started, key_of
 from pubsub_cluster.gateway.http.asgi import CLOSE, AsgiCall, head_of
 from pubsub_cluster.gateway.http.parsing import Incoming, RequestParser
 from pubsub_cluster.gateway.http.responses import SECURITY_HEADERS
-from pubsub_cluster.base.errors import PubSubError
 
 CONNECTIONS_MAX = 2_048
 IDLE_S_MAX = 75  # above the 60 s after which many proxies drop an idle connection

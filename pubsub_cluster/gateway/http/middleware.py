@@ -15,6 +15,7 @@ from urllib.parse import unquote, unquote_to_bytes
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from pubsub_cluster.base.errors import AuthenticationError, CallerError, ClusterError, PubSubError
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.bodies import BodyBudget, Exchange
 from pubsub_cluster.gateway.http.callers import Callers
@@ -28,7 +29,6 @@ from pubsub_cluster.gateway.http.responses import (
 )
 from pubsub_cluster.gateway.http.rights import check_rights, needed_rights
 from pubsub_cluster.gateway.http.uploads import Upload
-from pubsub_cluster.base.errors import AuthenticationError, CallerError, ClusterError, PubSubError
 
 OPEN_PATHS = frozenset({"/", "/favicon.ico", "/healthz", "/readyz", "/v1/login"})  # login checks its code
 STATIC_PATH = "/static"

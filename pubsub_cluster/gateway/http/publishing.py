@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.protocol.messages import Answer
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 
+from pubsub_cluster.base.errors import ForbiddenError
+from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.coordinator.access.rules import Principal, authorise, request_type
 from pubsub_cluster.gateway.http.callers import Caller
-from pubsub_cluster.base.errors import ForbiddenError
-from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.protocol.messages import Op
 
 _NAMED = re.compile(r"^(/v1/subscriptions/).*|^(/v1/queues/)[^/]+", re.DOTALL)

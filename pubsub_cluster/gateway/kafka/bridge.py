@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
+from pubsub_cluster.base.errors import ForbiddenError, PubSubError
 from pubsub_cluster.client import Client
 from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, new_client
 from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERVAL_S, describe
@@ -25,7 +26,6 @@ from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends, rea
 from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.records import Outgoing, dead_letter, document_of, results
 from pubsub_cluster.gateway.kafka.settings import Settings
-from pubsub_cluster.base.errors import ForbiddenError, PubSubError
 
 BATCHES_PENDING_MAX = 128  # more than the cluster can answer within the producer's `linger.ms`
 STOP_S_MAX = 10.0

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 
+from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.gateway.kafka.errors import describe
 from pubsub_cluster.gateway.kafka.offsets import COMMIT_REMEDY, commit_stored
 from pubsub_cluster.gateway.kafka.settings import Settings
-from pubsub_cluster.base.errors import CallerError, PubSubError
 
 CONNECT_S_MAX, CONNECT_STEP_S = 15.0, 0.2
 CLOSE_S_MAX = 10.0

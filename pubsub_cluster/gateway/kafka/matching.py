@@ -10,8 +10,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from pubsub_cluster.client import Client, Matches, Pending
 from pubsub_cluster.base.errors import ClusterError, LimitError, PoisonBatchError, PubSubError, QuotaError
+from pubsub_cluster.client import Client, Matches, Pending
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 
 RETRY_S = 0.5

@@ -8,9 +8,9 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERVAL_S, describe
 from pubsub_cluster.gateway.kafka.settings import Settings
-from pubsub_cluster.base.errors import PubSubError
 
 START_S_MAX, START_STEP_S = 15.0, 0.2
 # Both must be reached: a rebalance fails many commits in a moment, and an idle bridge commits rarely.

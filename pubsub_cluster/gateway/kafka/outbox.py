@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from confluent_kafka import KafkaError, Message, Producer, TopicPartition
 
-from pubsub_cluster.gateway.kafka.records import Outgoing
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.gateway.kafka.records import Outgoing
 
 
 @dataclass(slots=True)

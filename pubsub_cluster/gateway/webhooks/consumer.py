@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
 from pubsub_cluster.base.errors import PubSubError, UnknownQueueError
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
 from pubsub_cluster.protocol.messages import Message, Op
 from pubsub_cluster.protocol.queues import RECEIPTS_MAX
 

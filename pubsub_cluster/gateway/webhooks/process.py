@@ -16,9 +16,9 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.client.aio import AsyncSession
 from pubsub_cluster.gateway.webhooks.sender import ERROR_PAUSE_S, Sender, WatchedQueue
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.protocol.messages import Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy

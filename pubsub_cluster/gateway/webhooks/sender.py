@@ -12,13 +12,13 @@ from itertools import chain
 
 import msgspec
 
+from pubsub_cluster.base.errors import PubSubError, UnknownQueueError
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
 from pubsub_cluster.gateway.webhooks.batching import Batch, Lane, lanes_of
 from pubsub_cluster.gateway.webhooks.consumer import ACK, RELEASE, Ask, Consumer, Outcome
 from pubsub_cluster.gateway.webhooks.retries import PAUSE_S_MIN, Breaker, retry_delay_s
 from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
 from pubsub_cluster.gateway.webhooks.target import KEEP_ALIVE_S, Failure, Target
-from pubsub_cluster.base.errors import PubSubError, UnknownQueueError
 from pubsub_cluster.protocol.queues import RECEIVE_MAX, Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.log_setup import event

@@ -15,8 +15,8 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from pubsub_cluster.base.errors import DomainError, ExpressionError
-from pubsub_cluster.language.expression import COMPARISONS, TEXT_OPERATORS, Atom, Operator
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.expression import COMPARISONS, TEXT_OPERATORS, Atom, Operator
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.normalise import (
     FALSE_NODE,
@@ -18,9 +20,7 @@ from pubsub_cluster.language.compiler.normalise import (
     joined,
     normalise,
 )
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.expression import Atom
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json

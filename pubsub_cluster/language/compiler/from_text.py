@@ -17,11 +17,11 @@ import re
 from functools import lru_cache, partial
 from typing import Final, NamedTuple, cast
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
-from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text

@@ -20,12 +20,12 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.checks.storage import with_check
 from pubsub_cluster.language.compiler.canonical import canonical_literal, intersection
 from pubsub_cluster.language.compiler.split import ADDED_LEVELS, split
-from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Or
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 

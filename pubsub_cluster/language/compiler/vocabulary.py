@@ -21,11 +21,11 @@ from typing import Final
 
 import msgspec
 
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.from_text import TextCompiler
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.expression import Atom
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json

@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place
 from pubsub_cluster.language.dialects.trees import any_of, like
 from pubsub_cluster.language.expression import (
@@ -22,7 +23,6 @@ from pubsub_cluster.language.expression import (
     Presence,
     Quantified,
 )
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 
 _TEXT_OPERATORS: Final = ("prefix", "suffix", "equals-ignore-case", "wildcard")
 OPERATORS: Final = (*_TEXT_OPERATORS, "anything-but", "numeric", "cidr", "exists", "exactly")

@@ -12,11 +12,11 @@ from itertools import groupby
 from typing import Any, TypeAlias
 
 from pubsub_cluster.base.budget import spend_expansion
+from pubsub_cluster.base.limits import Limits, check_depth, check_limit
 from pubsub_cluster.language.dialects.pattern_fields import OPERATORS, Field, absent, read_field
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place, decode_pattern
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import ELEMENT, Expression, Quantified
-from pubsub_cluster.base.limits import Limits, check_depth, check_limit
 
 _Combination: TypeAlias = dict[str, Field]
 _Fields: TypeAlias = list[tuple[str, Field]]

@@ -9,14 +9,14 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects.exports import SUBSCRIPTION_KEYS
 from pubsub_cluster.language.dialects.pattern_json import decode_pattern
 from pubsub_cluster.language.dialects.patterns import translate_pattern
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE, HAS_OBJECT
 from pubsub_cluster.language.dialects.trees import TRUE, all_of, any_of
-from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import Atom, Expression, Operator
-from pubsub_cluster.base.limits import Limits
 
 _ATTRIBUTES, _BODY = _SCOPES = ("MessageAttributes", "MessageBody")
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
+from pubsub_cluster.base.limits import Limits, check_depth
 from pubsub_cluster.language.dialects import sql_logic as logic
 from pubsub_cluster.language.dialects.sql_lexer import Token, tokens_of
 from pubsub_cluster.language.dialects.sql_logic import Operand, Truth
 from pubsub_cluster.language.dialects.trees import TRUE
-from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
 from pubsub_cluster.language.expression import Expression, Reference
-from pubsub_cluster.base.limits import Limits, check_depth
 from pubsub_cluster.language.positions import error_at
 
 T = TypeVar("T")

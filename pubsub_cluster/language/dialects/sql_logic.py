@@ -9,10 +9,10 @@ import re
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
-from pubsub_cluster.language.arithmetic import KIND_OF, calculate, values_compare
 from pubsub_cluster.base.budget import QUICK_COST_MAX, spend_expansion
-from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of, like
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.language.arithmetic import KIND_OF, calculate, values_compare
+from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of, like
 from pubsub_cluster.language.expression import (
     And,
     Arithmetic,

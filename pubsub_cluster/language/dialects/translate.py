@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.patterns import translate_pattern
 from pubsub_cluster.language.dialects.sns import translate_policy
 from pubsub_cluster.language.dialects.sql import translate_selector
-from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.base.limits import Limits
 
 _FRONT_ENDS = {"eventbridge": translate_pattern, "sns": translate_policy, "sql": translate_selector}
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.checks.storage import SHAPE, check_of
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
@@ -23,7 +24,6 @@ from pubsub_cluster.language.expression import (
     predicates_of,
     with_full_names,
 )
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint import rules
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 import re
 
-from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
 from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
     Arithmetic,
@@ -18,8 +18,7 @@ from pubsub_cluster.language.expression import (
     Within,
 )
 from pubsub_cluster.language.geometry import coordinate_paths, is_within
-from pubsub_cluster.protocol.batch.raw_batch import Value
-from pubsub_cluster.language.values import is_wide
+from pubsub_cluster.language.values import Value, is_wide
 
 _VALUE_S = 1e-6
 _DECIMAL = re.compile(r"[+-]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?")

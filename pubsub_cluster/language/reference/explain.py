@@ -29,11 +29,11 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.mismatches import missing_finding, value_finding
-from pubsub_cluster.protocol.batch.raw_batch import Value
 from pubsub_cluster.language.reference.naive import Values, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.syntax.text_writer import format_path
+from pubsub_cluster.language.values import Value
 
 VALUE_LENGTH_MAX = 100
 HINTED_NAMES_MAX = 1_000

@@ -14,9 +14,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NoReturn, TypeAlias
 
+from pubsub_cluster.base.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, some_pair_compares
 from pubsub_cluster.language.checks.domains import check_domains
-from pubsub_cluster.base.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
 from pubsub_cluster.language.event_tree import element_values, tree_of
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import (
@@ -31,13 +32,11 @@ from pubsub_cluster.language.expression import (
     full_name,
     with_full_names,
 )
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.protocol.batch.raw_batch import Value
 from pubsub_cluster.language.reference.computed import computed_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
 from pubsub_cluster.language.syntax.wellformed import check_tree
-from pubsub_cluster.language.values import fold
+from pubsub_cluster.language.values import Value, fold
 
 Values: TypeAlias = Mapping[str, tuple[Value, ...]]
 Test: TypeAlias = Callable[[Values], bool]

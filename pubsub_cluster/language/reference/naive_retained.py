@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher, Values, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 

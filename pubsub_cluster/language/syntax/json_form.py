@@ -32,6 +32,14 @@ from typing import Any, Final
 
 from pubsub_cluster.base.budget import spend_expansion
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import (
+    DEFAULT_LIMITS,
+    INT64_MAX,
+    INT64_MIN,
+    Limits,
+    check_depth,
+    check_limit,
+)
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     COMPARISONS,
@@ -53,14 +61,6 @@ from pubsub_cluster.language.expression import (
     Reference,
     Within,
     at_path,
-)
-from pubsub_cluster.base.limits import (
-    DEFAULT_LIMITS,
-    INT64_MAX,
-    INT64_MIN,
-    Limits,
-    check_depth,
-    check_limit,
 )
 from pubsub_cluster.language.syntax.comparisons import compare
 from pubsub_cluster.language.syntax.json_writer import expression_to_json

@@ -23,6 +23,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.expression import (
     And,
     Arithmetic,
@@ -41,7 +42,6 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.syntax.comparisons import compare
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text

@@ -6,13 +6,13 @@ import math
 from typing import Final
 
 from pubsub_cluster.base.errors import DomainError, TextSyntaxError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.expression import (
     Constant,
     Operator,
     Path,
     full_name,
 )
-from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_hints import hint, text_instead

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     And,
@@ -25,7 +26,6 @@ from pubsub_cluster.language.expression import (
     Quantified,
     full_name,
 )
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.positions import check_unicode
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_lexer import TokenKind

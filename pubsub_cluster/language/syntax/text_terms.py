@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
+from pubsub_cluster.base.limits import check_depth
 from pubsub_cluster.language.expression import (
     Arithmetic,
     Reference,
 )
-from pubsub_cluster.base.limits import check_depth
 from pubsub_cluster.language.syntax.text_cursor import Cursor
 from pubsub_cluster.language.syntax.text_lexer import (
     TokenKind,

@@ -10,6 +10,14 @@ from enum import Enum
 from typing import Any, Final
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import (
+    DEFAULT_LIMITS,
+    INT64_MAX,
+    INT64_MIN,
+    Limits,
+    check_depth,
+    check_limit,
+)
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     COMPARISONS,
@@ -31,14 +39,6 @@ from pubsub_cluster.language.expression import (
     Reference,
     Within,
     paths_of,
-)
-from pubsub_cluster.base.limits import (
-    DEFAULT_LIMITS,
-    INT64_MAX,
-    INT64_MIN,
-    Limits,
-    check_depth,
-    check_limit,
 )
 from pubsub_cluster.language.values import check_name, utf8_size_bytes
 

@@ -28,8 +28,8 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.build import generations, tasks
 from pubsub_cluster.pipeline.build.fragments import COLUMNS, WrittenFile

@@ -19,8 +19,8 @@ from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.paths import absolute

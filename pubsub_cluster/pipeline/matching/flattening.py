@@ -11,8 +11,8 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.checks.storage import SHAPE, expression_of_shape
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.checks.storage import SHAPE, expression_of_shape
 from pubsub_cluster.language.expression import (
     Atom,
     Computed,

@@ -16,8 +16,8 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError, EventError
-from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 
 NUMBER_TEXT = r"\A *[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)? *\z"

@@ -15,10 +15,10 @@ import pyarrow as pa
 from pyspark.sql import types as T
 from pyspark.sql.pandas.types import from_arrow_type
 
-from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.events import EventReader, refuse_several
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.documents import decode_json
+from pubsub_cluster.language.events import EventReader, refuse_several
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.values import nearest_float
 from pubsub_cluster.pipeline.io.frames import LINE

@@ -16,10 +16,11 @@ import pyarrow as pa
 from pyspark.sql import DataFrame, Observation, SparkSession, Window
 from pyspark.sql import functions as F
 
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, ExpressionError, PubSubError
-from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
+from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
@@ -32,7 +33,6 @@ from pubsub_cluster.language.subscription import (
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.timestamps import parse_timestamp
-from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile

@@ -33,8 +33,8 @@ from pyspark.sql.datasource import (
     WriterCommitMessage,
 )
 
-from pubsub_cluster.client import Client
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError, QuotaError
+from pubsub_cluster.client import Client
 from pubsub_cluster.pipeline.matching.events import json_payload
 
 log = logging.getLogger("pubsub_cluster.pipeline")

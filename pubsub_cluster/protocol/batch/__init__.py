@@ -6,15 +6,7 @@ and `decode` turns it into the arrays of `protocol.batch.raw_batch`.
 
 from __future__ import annotations
 
-from pubsub_cluster.protocol.batch.raw_batch import (
-    AttributeEntries,
-    BooleanEntries,
-    NumberEntries,
-    RawBatch,
-    TextEntries,
-    Value,
-    event_values,
-)
+from pubsub_cluster.language.values import Value
 from pubsub_cluster.protocol.batch.decode import (
     column_views,
     decode_payload,
@@ -28,6 +20,14 @@ from pubsub_cluster.protocol.batch.payload import (
     payload_from_columns,
     payload_from_dicts,
     payload_from_json,
+)
+from pubsub_cluster.protocol.batch.raw_batch import (
+    AttributeEntries,
+    BooleanEntries,
+    NumberEntries,
+    RawBatch,
+    TextEntries,
+    event_values,
 )
 from pubsub_cluster.protocol.batch.validation import check_payload
 

@@ -13,15 +13,15 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from pubsub_cluster.language.documents import DECODERS, repair_json
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
+from pubsub_cluster.language.documents import DECODERS, repair_json
+from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.decode_columns import decode_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, decode_rows
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
 from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
 

@@ -15,23 +15,22 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.events import EventReader, refuse_count, refuse_several
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.events import EventReader, refuse_count, refuse_several
+from pubsub_cluster.language.schema import Attribute, DomainKind
+from pubsub_cluster.language.timestamps import UNIT_NS, wall_clock_us
+from pubsub_cluster.language.values import Value, encode_texts, number_keys_float64, number_keys_int64
+from pubsub_cluster.protocol.batch.datetimes import iso_texts
+from pubsub_cluster.protocol.batch.event_types import checked_batch
+from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     BooleanEntries,
     NumberEntries,
     RawBatch,
     TextEntries,
-    Value,
     without_events,
 )
-from pubsub_cluster.language.schema import Attribute, DomainKind
-from pubsub_cluster.language.schema.event_types import checked_batch
-from pubsub_cluster.language.timestamps import UNIT_NS, wall_clock_us
-from pubsub_cluster.language.values import encode_texts, number_keys_float64, number_keys_int64
-from pubsub_cluster.protocol.batch.datetimes import iso_texts
-from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES, ColumnView, split_columns
 
 _TEXT_AS_NUMBER = frozenset({DomainKind.TIMESTAMP, DomainKind.ENUMERATED, DomainKind.HIERARCHICAL})

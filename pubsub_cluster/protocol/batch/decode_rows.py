@@ -15,27 +15,27 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.events import EventReader
-from pubsub_cluster.protocol.batch.raw_batch import (
-    AttributeEntries,
-    BooleanEntries,
-    NumberEntries,
-    RawBatch,
-    TextEntries,
-    Value,
-    WideInteger,
-)
-from pubsub_cluster.language.schema.event_types import checked_batch
 from pubsub_cluster.language.values import (
+    Value,
     encode_texts,
     is_wide,
     nearest_float,
     number_keys_float64,
     number_keys_int64,
 )
+from pubsub_cluster.protocol.batch.event_types import checked_batch
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, Buffer
+from pubsub_cluster.protocol.batch.raw_batch import (
+    AttributeEntries,
+    BooleanEntries,
+    NumberEntries,
+    RawBatch,
+    TextEntries,
+    WideInteger,
+)
 from pubsub_cluster.protocol.batch.row_times import with_times
 
 _SCALARS = frozenset({int, float, str, bool, type(None)})

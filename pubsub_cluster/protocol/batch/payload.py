@@ -28,10 +28,10 @@ import msgspec
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.base.errors import CallerError, EventError
-from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
+from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.protocol.batch.datetimes import time_kind, timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow

@@ -9,15 +9,13 @@ in `language.values`.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.values import number_of_key
-
-Value: TypeAlias = bool | int | float | str
+from pubsub_cluster.language.values import Value, number_of_key
 
 
 class NumberEntries(NamedTuple):

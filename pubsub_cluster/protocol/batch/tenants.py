@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 TENANTS_FIELD = "tenants"
 """Two lists: the tenant key and the event count of each publication in the batch."""

@@ -7,8 +7,8 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.formats.json_cursor import JsonCursor
 from pubsub_cluster.readers.source import Source

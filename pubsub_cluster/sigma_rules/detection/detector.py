@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError
-from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.readers.blocks import BadLine, Block, OnBad, parse_line
 from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm

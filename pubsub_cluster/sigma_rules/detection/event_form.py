@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.reference.naive import Values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.readers.blocks import parse_line

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pubsub_cluster.language.dialects import dialect_of
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
-from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.dialects import dialect_of
+from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema

@@ -74,9 +74,9 @@ def cache(report: Any, tmp_path: Path) -> Path:
 def test_every_kernel_that_the_product_calls_is_precompiled(report: Any) -> None:
     defined, used = set(), set()
     folders = ("workers", "tuner", "shm", "coordinator", "readers", "sigma_rules", "pipeline")
-    for folder in (*folders, "pubsub_cluster/embedded"):
-        assert (ROOT / folder).is_dir()
-        for path in (ROOT / folder).rglob("*.py"):
+    for folder in (*folders, "embedded"):
+        assert (ROOT / "pubsub_cluster" / folder).is_dir()
+        for path in (ROOT / "pubsub_cluster" / folder).rglob("*.py"):
             defined.update(re.findall(r"@kernel\ndef (\w+)", path.read_text()))
             if "kernels" not in path.parts and "workers.kernels" in path.read_text():
                 used.update(re.findall(r"(\w+)[(),]", path.read_text()))

@@ -21,10 +21,10 @@ from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.algorithms.htree.tradeoff import expected_share
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, decided
 from pubsub_cluster.benchmarks.workloads.htree import RESOLUTION
 from pubsub_cluster.benchmarks.workloads.htree_ranges import RangeWorkload
-from pubsub_cluster.base.arrays import I8
 
 CELLS, LEVELS = 8, 8
 SLOW = ("Simple", "Tama")

@@ -11,6 +11,7 @@ from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
 from pubsub_cluster.algorithms.htree.plan import Plan
 from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.algorithms.htree.tradeoff import filtration
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.htree.measure import (
     CELLS,
@@ -39,7 +40,6 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
 )
 from pubsub_cluster.benchmarks.workloads.htree import RESOLUTION
 from pubsub_cluster.benchmarks.workloads.htree_ranges import RangeWorkload
-from pubsub_cluster.base.errors import CallerError
 
 MILLION, LARGE = 1_000_000, 5_000_000
 SIZES: dict[Scale, tuple[int, ...]] = {

@@ -15,8 +15,8 @@ from pubsub_cluster.algorithms.lesub.equality_preferred import EqualityPreferred
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
 from pubsub_cluster.algorithms.rows import matched_rows
-from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 
 
 class Naive:

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Note,
     Outcome,
@@ -23,7 +24,6 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
-from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema

@@ -18,6 +18,7 @@ from pubsub_cluster.algorithms.lesub.aguilera import Aguilera
 from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at
 from pubsub_cluster.algorithms.lesub.gough import Gough
 from pubsub_cluster.algorithms.rr4089.counting import Counting
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.benchmarks.reproductions.lesub.insertion import insertion_times, one_by_one
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
@@ -30,7 +31,6 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     save,
 )
 from pubsub_cluster.benchmarks.workloads.topss import T4
-from pubsub_cluster.base.errors import CallerError
 
 SIZE = 10_000
 GOUGH_SIZES = (6, 8, 10, 12, 14, 16, 18, 20)

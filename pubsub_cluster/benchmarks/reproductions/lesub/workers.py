@@ -21,6 +21,7 @@ from pubsub_cluster.algorithms.lesub.counting_kernels import CHECKS, LOOKUPS, PR
 from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at, predicates_at
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
+from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Note,
     Outcome,
@@ -31,7 +32,6 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     save,
 )
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
-from pubsub_cluster.base.arrays import F8, I8
 
 SIZE: dict[Scale, int] = {"small": 10_000, "paper": 100_000}
 WORKERS = (1, 2, 3, 4)

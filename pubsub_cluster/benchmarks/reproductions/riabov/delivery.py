@@ -30,10 +30,10 @@ import numpy as np
 
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
 from pubsub_cluster.algorithms.riabov.s_tree import pack
+from pubsub_cluster.base.arrays import F8, I8, U8
 from pubsub_cluster.benchmarks.reproductions.outcome import Note, Scale
 from pubsub_cluster.benchmarks.reproductions.riabov.network import RECEIVERS, Bools, Network
 from pubsub_cluster.benchmarks.workloads.stock import ATTRIBUTES, MIXTURES, Stock
-from pubsub_cluster.base.arrays import F8, I8, U8
 from pubsub_cluster.tuner.multicast.clustering import METHODS, Renewal, Start, forgy, form, group_members
 from pubsub_cluster.tuner.multicast.grid import Dimension, Grid, make_grid
 from pubsub_cluster.tuner.multicast.groups import (

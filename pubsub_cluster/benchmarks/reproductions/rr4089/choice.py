@@ -20,6 +20,7 @@ from pubsub_cluster.algorithms.rr4089.schema_kernels import GAIN, MOVERS
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.static import Static
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, decided
 from pubsub_cluster.benchmarks.reproductions.rr4089 import loads
@@ -27,7 +28,6 @@ from pubsub_cluster.benchmarks.reproductions.rr4089.example import small_catalog
 from pubsub_cluster.benchmarks.workloads.drift import drift_schema
 from pubsub_cluster.benchmarks.workloads.mixed import ads
 from pubsub_cluster.benchmarks.workloads.papers import w0
-from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.planner.clustering import Placements
 from pubsub_cluster.tuner.planner.dynamic import Decision

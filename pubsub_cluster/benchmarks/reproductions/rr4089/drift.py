@@ -26,6 +26,7 @@ from pubsub_cluster.algorithms.rr4089.check_kernels import CHECKED
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic
 from pubsub_cluster.algorithms.rr4089.static import Static
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.benchmarks.reproductions.outcome import Lines, Note, Outcome, Scale, Verdict, canvas, save
 from pubsub_cluster.benchmarks.reproductions.rr4089 import loads
 from pubsub_cluster.benchmarks.reproductions.rr4089.drift_verdicts import (
@@ -43,7 +44,6 @@ from pubsub_cluster.benchmarks.reproductions.rr4089.drift_verdicts import (
     throughput,
 )
 from pubsub_cluster.benchmarks.workloads.drift import FULL_SIZE, OLD_H, Drift, drift_schema, drift_skew
-from pubsub_cluster.base.arrays import F8
 
 SIZE: dict[Scale, int] = {"small": 150_000, "paper": FULL_SIZE}
 STEPS = 12

@@ -16,6 +16,8 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.topss.counting import Counting
 from pubsub_cluster.algorithms.topss.sql import Sql
+from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.benchmarks.reproductions.outcome import Lines, Note, Outcome, Scale, Verdict, canvas, save
 from pubsub_cluster.benchmarks.reproductions.topss import matching_verdicts
 from pubsub_cluster.benchmarks.reproductions.topss.cores import (
@@ -32,8 +34,6 @@ from pubsub_cluster.benchmarks.reproductions.topss.measures import (
     part,
 )
 from pubsub_cluster.benchmarks.workloads.topss import T4
-from pubsub_cluster.base.arrays import F8
-from pubsub_cluster.base.errors import CallerError
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS, PREDICATE_EVENTS = 10, 1_000

@@ -13,15 +13,15 @@ from pubsub_cluster.algorithms.topss.counting import Counting
 from pubsub_cluster.algorithms.topss.ordered_lists import OrderedLists
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, decided
 from pubsub_cluster.benchmarks.reproductions.topss.measures import part
 from pubsub_cluster.benchmarks.workloads.topss import OPERATORS, T4
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Operator
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 DOMAIN = (1, 250)
 STEPS = 5_000

@@ -16,6 +16,7 @@ from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.topss.association import BYTES_MAX, Matrix
 from pubsub_cluster.algorithms.topss.counting import PREDICATES_MAX, Counting
 from pubsub_cluster.algorithms.topss.growable_lists import GrowableLists
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
     Note,
@@ -34,7 +35,6 @@ from pubsub_cluster.benchmarks.reproductions.topss.measures import (
     part,
 )
 from pubsub_cluster.benchmarks.workloads.topss import T4
-from pubsub_cluster.base.errors import CallerError
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS = 10
