@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import emit_json, json_option, note
 
 
@@ -48,7 +49,7 @@ def reproduce(
         from pubsub_cluster.benchmarks.reproductions.figures import reproduce as run
     except ModuleNotFoundError as missing:
         raise click.ClickException(
-            f"{missing.name} is not installed; pip install '.[reproduce]'"
+            f"{missing.name} is not installed. {install_advice('reproduce')}"
         ) from missing
 
     if as_list or not (figures or all_figures):

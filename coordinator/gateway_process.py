@@ -16,6 +16,7 @@ import time
 from typing import Any
 
 from pubsub_cluster.base.errors import StartError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.coordinator.config import ClusterConfig, http_address
 from pubsub_cluster.coordinator.watchdog import Watched
 from pubsub_cluster.system.child_process import child_command, child_environment
@@ -37,7 +38,7 @@ class GatewayProcess:
     def __init__(self, config: ClusterConfig, address: str) -> None:
         if not all(map(importlib.util.find_spec, ("fastapi", "uvicorn", "httptools", "uvloop"))):
             raise StartError(
-                "--http needs FastAPI, uvicorn, httptools and uvloop", remedy="Run `pip install '.[http]'`."
+                "--http needs FastAPI, uvicorn, httptools and uvloop", remedy=install_advice("http")
             )
         self._arguments = [f"--data={config.data_dir}", *_tls_arguments(config)]
         host, port = http_address(address)
@@ -62,7 +63,7 @@ class GatewayProcess:
             self.close()
             raise StartError(
                 "the HTTP gateway did not start",
-                remedy="The log has the reason; `pip install '.[http]'` installs the packages that it needs.",
+                remedy=f"The log has the reason; a package may be too old. {install_advice('http')}",
             )
 
     @property

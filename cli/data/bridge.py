@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 import click
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.gateway.kafka.settings import Settings, parse_properties
@@ -72,7 +73,7 @@ def kafka(
       pubsub-cluster bridge kafka --kafka-config kafka.properties --from events --to matches
     """
     if importlib.util.find_spec("confluent_kafka") is None:
-        raise CallerError("the bridge needs confluent-kafka", remedy="Install it: pip install '.[kafka]'")
+        raise CallerError("the bridge needs confluent-kafka", remedy=install_advice("kafka"))
     from pubsub_cluster.gateway.kafka.bridge import Bridge
 
     properties = parse_properties(kafka_config or (), "--kafka-config line")

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.output.progress import Progress
@@ -33,7 +34,6 @@ LEVELS = ("critical", "high", "medium", "low", "informational", "")
 HEADERS = ("state", "rule", "level", "log source", "predicates", "ns/event", "stored as, or why not")
 TOP_RULES = 10
 PARSER_PACKAGES = ("sigma", "yaml")
-INSTALL = "Install the parser: pip install '.[sigma]'."
 
 
 def read_rules(
@@ -63,7 +63,7 @@ def read_rules(
     except ImportError as error:
         if (error.name or "").split(".")[0] not in PARSER_PACKAGES:
             raise
-        raise click.UsageError(f"Sigma rules need the parser pySigma 2. {INSTALL}") from None
+        raise click.UsageError(f"Sigma rules need the parser pySigma 2. {install_advice('sigma')}") from None
     except OSError as error:
         raise click.UsageError(f"cannot read {error.filename}: {error.strerror}") from None
     check_assumed(sources, (rule.logsource for rule in found.rules))

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
 from pubsub_cluster.benchmarks.flights.garbage import collection_paused
@@ -55,7 +56,7 @@ def check_spark() -> None:
     """Raise `NotPrepared` unless Spark and a suitable Java are installed."""
     for package in NEEDED:
         if importlib.util.find_spec(package) is None:
-            raise NotPrepared(f"{package} is not installed (the extra `spark`)")
+            raise NotPrepared(f"{package} is not installed. {install_advice('spark')}")
     try:
         find_java()
     except PubSubError as error:

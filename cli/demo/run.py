@@ -19,6 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.flights import stream
 from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
@@ -148,10 +149,7 @@ def check_installed() -> None:
     """Raise `CallerError` when the data or matplotlib is missing: before anything is started."""
     data_folder()
     if importlib.util.find_spec("matplotlib") is None:
-        raise CallerError(
-            "matplotlib is not installed",
-            remedy="Install what the demo needs: pip install '.[demo]'",
-        )
+        raise CallerError("matplotlib is not installed", remedy=install_advice("demo"))
 
 
 def _prepare(options: DemoOptions, screen: Screen) -> prepared.Prepared | None:

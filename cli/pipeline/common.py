@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.pipeline.io.paths import has_scheme
@@ -67,10 +68,7 @@ def spark_session(cores: int | None) -> Any:
     try:
         from pubsub_cluster.pipeline.spark.session import get_session
     except ImportError as error:
-        raise StartError(
-            f"the pipeline needs Spark: {error}",
-            remedy="Install the extra: pip install '.[spark]'",
-        ) from None
+        raise StartError(f"the pipeline needs Spark: {error}", remedy=install_advice("spark")) from None
     ctx = click.get_current_context(silent=True)
     if ctx is None:
         return get_session(cores)

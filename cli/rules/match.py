@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_ERROR, json_option, note
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inputs import (
@@ -120,10 +121,7 @@ def read_rules(
             dialect=dialect,
         )
     except ImportError as error:
-        raise StartError(
-            f"Sigma rules cannot be read: {error}",
-            remedy="Install the extra: pip install '.[sigma]'",
-        ) from None
+        raise StartError(f"Sigma rules cannot be read: {error}", remedy=install_advice("sigma")) from None
     log = FindingLog()
     for entry in book.findings:
         log.add(*entry)

@@ -330,7 +330,7 @@ def test_without_duckdb_the_error_says_what_to_do(monkeypatch: pytest.MonkeyPatc
         raise ModuleNotFoundError(f"No module named {name!r}")
 
     monkeypatch.setattr(sql_databases.importlib, "import_module", missing)
-    with pytest.raises(CallerError, match=r"not installed.*pip install.*\[sql\]"):
+    with pytest.raises(CallerError, match=r"not installed.*install 'duckdb>="):
         make_matcher("sql-grouping-duckdb")
 
 

@@ -175,7 +175,7 @@ def test_timestamps_as_spark_writes_them() -> None:
 def test_only_columnar_formats_need_pyarrow(monkeypatch: pytest.MonkeyPatch) -> None:
     data = written(pa.Table.from_pylist(EVENTS))
     monkeypatch.setitem(sys.modules, "pyarrow", None)
-    assert "pip install '.[arrow]'" in Read(data).errors
+    assert "install 'pyarrow>=" in Read(data).errors
     assert len(Read("a,b\n" + f"1,{'x' * 200}\n" * 1000).events) == 1000
 
 

@@ -14,6 +14,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.extras import install_advice
 
 
 class Database(Protocol):
@@ -100,7 +101,7 @@ class DuckDb:
             raise CallerError(
                 "DuckDB is not installed",
                 seen=str(missing),
-                remedy="pip install '.[sql]', or choose a matcher on SQLite.",
+                remedy=f"The matchers on SQLite do not need it. {install_advice('sql')}",
             ) from missing
         self._connection: Any = duckdb.connect(":memory:", config={"threads": 1})
         self._connection.execute("SET enable_progress_bar = false")  # it would be drawn on a terminal

@@ -19,6 +19,7 @@ from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 from pubsub_cluster.base.errors import CallerError, DomainError
+from pubsub_cluster.base.extras import install_command
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.schema.declarations import check_keys, flag, nearest, number_tree
@@ -139,7 +140,7 @@ class Attribute:
                 f"{what}: unknown `zone`",
                 seen=self.zone,
                 limit="an IANA name such as Europe/Berlin, or an offset such as +02:00",
-                remedy="If the name is right, install the tzdata package.",
+                remedy=f"If the name is right, install the zone data: {install_command('tzdata')}",
             ) from None
 
     @property

@@ -9,6 +9,7 @@ from itertools import compress
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
 from pubsub_cluster.readers.source import Source
@@ -69,9 +70,7 @@ def _arrow(format_name: str) -> Iterator[Any]:
     try:
         import pyarrow
     except ImportError:
-        raise EventError(
-            f"reading {format_name} needs pyarrow", remedy="Install the extra: pip install '.[arrow]'"
-        ) from None
+        raise EventError(f"reading {format_name} needs pyarrow", remedy=install_advice("arrow")) from None
     try:
         yield pyarrow
     except (pyarrow.ArrowException, OverflowError) as error:

@@ -11,6 +11,7 @@ from itertools import count
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.readers.blocks import Block, parse_line
 from pubsub_cluster.readers.logs import auditd, syslog, web
 from pubsub_cluster.readers.logs.windows import EVENT_END, EVENT_START, Event, as_object, from_tree, from_xml
@@ -38,7 +39,7 @@ def _evtx_records(source: Source) -> Records:
     try:
         from evtx import PyEvtxParser
     except ImportError:
-        raise EventError("EVTX files need the package evtx", remedy="Run pip install '.[sigma]'.") from None
+        raise EventError("EVTX files need the package evtx", remedy=install_advice("sigma")) from None
     with source.stream.random_access() as file:
         size_bytes = file.seek(0, os.SEEK_END)
         file.seek(0)

@@ -13,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.base.errors import StartError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.cluster import doctor_checks as checks
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.config import ClusterConfig
@@ -25,7 +26,7 @@ def test_doctor_lists_every_check(tmp_path: Path) -> None:
     names = [finding["name"] for finding in body["findings"]]
     assert names == [
         "python", "packages", "sqlite", "shared memory", "cpus", "pinning", "kernel cache", "data directory",
-        "open files", "demo", "java", "child processes", "stored data",
+        "open files", "http", "arrow", "sigma", "kafka", "spark", "demo", "java", "child processes", "stored data",
     ]  # fmt: skip
     assert {finding["state"] for finding in body["findings"]} <= {"ok", "warning", "missing"}
     assert all(finding["remedy"] for finding in body["findings"] if finding["state"] != "ok")
@@ -142,3 +143,19 @@ def test_doctor_and_start_need_the_same_number_of_open_files(tmp_path, monkeypat
     assert checks.check_open_files(config).state == "missing"
     with pytest.raises(StartError, match="open files"):
         Resources(config)
+
+
+def test_missing_extra_is_optional_and_names_its_packages(monkeypatch):
+    monkeypatch.setattr(checks, "_version", lambda name: None if name == "uvloop" else "1.0")
+    finding = checks.check_extra("http")
+    assert (finding.state, finding.required) == ("missing", False)
+    assert finding.detail == "not installed: uvloop; for HTTP and the web console"
+    assert finding.remedy == install_advice("http")
+    assert checks.check_extra("kafka").detail == "confluent-kafka 1.0"
+
+
+def test_missing_dependency_prevents_a_start(monkeypatch):
+    monkeypatch.setattr(checks, "_version", lambda name: None if name == "aiohttp" else "1.0")
+    finding = checks.check_packages()
+    assert finding.detail == "not installed: aiohttp" and "'aiohttp>=" in finding.remedy
+    assert not checks.can_start([finding])

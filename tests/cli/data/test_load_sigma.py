@@ -156,7 +156,7 @@ def test_without_the_parser(folder: Path, monkeypatch: pytest.MonkeyPatch) -> No
 
     monkeypatch.setattr(builtins, "__import__", without)
     result = run(str(folder), "--dry-run")
-    assert result.exit_code == 2 and ".[sigma]" in result.stderr
+    assert result.exit_code == 2 and "install 'pysigma>=" in result.stderr
 
 
 def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
 from pubsub_cluster.benchmarks.flights.delimited import as_numbers, read_coded
 from pubsub_cluster.pipeline.prepare import flight_tables
@@ -104,7 +105,7 @@ def test_missing_package_names_the_remedy(monkeypatch: pytest.MonkeyPatch) -> No
     with pytest.raises(CallerError) as caught:
         data_folder()
     assert "no_such_package_here" in caught.value.condition
-    assert "pip install '.[demo]'" in str(caught.value.remedy)
+    assert caught.value.remedy == install_advice("demo")
 
 
 fields = st.text(alphabet="ab1 é,", max_size=12)

@@ -14,6 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.base.errors import ClusterError, EventError
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.flights import stream
 from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.cli.demo import prepared, run, verify
@@ -193,7 +194,7 @@ def test_missing_package_is_said_before_anything_starts(monkeypatch: pytest.Monk
     monkeypatch.setattr("pubsub_cluster.pipeline.prepare.flight_tables.PACKAGE", "no_such_package_here")
     result = CliRunner().invoke(cli, ["demo", "flights", "--json"])
     assert result.exit_code == 1
-    assert "pip install '.[demo]'" in result.stderr
+    assert install_advice("demo") in result.stderr
     assert json.loads(result.stdout)["error"]["code"] == "caller_error"
 
 

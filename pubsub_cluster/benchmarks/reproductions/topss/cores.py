@@ -15,10 +15,11 @@ from pubsub_cluster.algorithms.topss.ordered_lists import OrderedLists
 from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable
 from pubsub_cluster.algorithms.topss.sql import Grouping, Sequential, Sql
 from pubsub_cluster.algorithms.topss.sql_databases import DuckDb, Sqlite
+from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.workloads.topss import T4
 
 HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
-WITHOUT_DUCKDB = "DuckDB is not installed: pip install '.[sql]'"
+WITHOUT_DUCKDB = f"DuckDB is not installed. {install_advice('sql')}"
 STEP = 16
 """By how many ids lists of table 2 are re-allocated: a cache line. (The paper: "a constant amount".)"""
 
