@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 EXIT_ERROR = 1
 EXIT_INTERRUPTED = 130
+DATA_DIR_DEFAULT = "$PUBSUB_CLUSTER_DATA or ~/.local/state/pubsub-cluster"
+LOG_NAME = "coordinator.log"
 JSON_KEY = "pubsub_cluster.json"
 NO_OUTPUT = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF))
 SEEN_SIZE_MAX = 200
@@ -135,7 +137,7 @@ def data_option(command: Callable[P, R]) -> Callable[P, R]:
         "--data",
         "data_dir",
         type=click.Path(path_type=Path, file_okay=False),
-        help="Data directory [default: $PUBSUB_CLUSTER_DATA or ~/.local/state/pubsub-cluster].",
+        help=f"Data directory [default: {DATA_DIR_DEFAULT}].",
     )(command)
 
 
@@ -157,7 +159,7 @@ def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
         "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=10.0, show_default=True,
         metavar="SECONDS", help="Maximum time to wait for a reply.",
     )(with_connect)  # fmt: skip
-    with_options = click.option("--endpoint", help="ZeroMQ endpoint, instead of a data directory.")(
+    with_options = click.option("--endpoint", help="tcp://HOST:PORT or ipc://PATH, instead of --data.")(
         with_options
     )
     with_options = click.option(

@@ -1,4 +1,4 @@
-"""The top-level `pubsub-cluster` group. Register new commands in `COMMANDS`.
+"""The top-level `pubsub-cluster` group. Register new commands in `SECTIONS`.
 
 Commands are imported on use. ``--help`` imports them all, so their modules must import Numba, NumPy and
 matplotlib only inside functions.
@@ -6,56 +6,102 @@ matplotlib only inside functions.
 
 from __future__ import annotations
 
-import difflib
 import importlib
 import warnings
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import click
 
 from pubsub_cluster.base.user_warnings import EventValueWarning, PubSubWarning
-from pubsub_cluster.cli.common import EXIT_INTERRUPTED, discard_stdout, note, reported_os_error, reporting
+from pubsub_cluster.cli.common import (
+    DATA_DIR_DEFAULT,
+    EXIT_INTERRUPTED,
+    LOG_NAME,
+    discard_stdout,
+    note,
+    reported_os_error,
+    reporting,
+)
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.interrupts import run_interruptibly
 
-COMMANDS: dict[str, str] = {
-    "start": "pubsub_cluster.cli.cluster.start:start",
-    "stop": "pubsub_cluster.cli.cluster.stop:stop",
-    "status": "pubsub_cluster.cli.cluster.status:status",
-    "stats": "pubsub_cluster.cli.cluster.stats:stats",
-    "subscribe": "pubsub_cluster.cli.data.subscriptions:subscribe",
-    "update": "pubsub_cluster.cli.data.subscriptions:update",
-    "unsubscribe": "pubsub_cluster.cli.data.subscriptions:unsubscribe",
-    "load": "pubsub_cluster.cli.data.load:load",
-    "list": "pubsub_cluster.cli.data.listing:list_",
-    "publish": "pubsub_cluster.cli.data.publish:publish",
-    "listen": "pubsub_cluster.cli.data.listen:listen",
-    "forget": "pubsub_cluster.cli.data.listen:forget",
-    "queue": "pubsub_cluster.cli.data.queues:queue",
-    "bridge": "pubsub_cluster.cli.data.bridge:bridge",
-    "match": "pubsub_cluster.cli.rules.match:match",
-    "explain": "pubsub_cluster.cli.rules.explain:explain",
-    "check": "pubsub_cluster.cli.rules.check:check",
-    "schema": "pubsub_cluster.cli.cluster.schema:schema",
-    "resize": "pubsub_cluster.cli.cluster.resize:resize",
-    "account": "pubsub_cluster.cli.cluster.accounts:account",
-    "login": "pubsub_cluster.cli.cluster.login:login",
-    "quota": "pubsub_cluster.cli.cluster.accounts:quota",
-    "backup": "pubsub_cluster.cli.cluster.backup:backup",
-    "restore": "pubsub_cluster.cli.cluster.backup:restore",
-    "verify": "pubsub_cluster.cli.cluster.backup:verify",
-    "tune": "pubsub_cluster.cli.cluster.tune:tune",
-    "pipeline": "pubsub_cluster.cli.pipeline.command:pipeline",
-    "bench": "pubsub_cluster.cli.bench:bench",
-    "reproduce": "pubsub_cluster.cli.reproduce:reproduce",
-    "precompile": "pubsub_cluster.cli.cluster.precompile:precompile",
-    "doctor": "pubsub_cluster.cli.cluster.doctor:doctor",
-    "manual": "pubsub_cluster.cli.manual:manual",
-    "demo": "pubsub_cluster.cli.demo.command:demo",
+SECTIONS = {
+    "Get started": {
+        "demo": "pubsub_cluster.cli.demo.command:demo",
+        "doctor": "pubsub_cluster.cli.cluster.doctor:doctor",
+        "manual": "pubsub_cluster.cli.manual:manual",
+    },
+    "Run a cluster": {
+        "start": "pubsub_cluster.cli.cluster.start:start",
+        "stop": "pubsub_cluster.cli.cluster.stop:stop",
+        "status": "pubsub_cluster.cli.cluster.status:status",
+    },
+    "Rules": {
+        "subscribe": "pubsub_cluster.cli.data.subscriptions:subscribe",
+        "update": "pubsub_cluster.cli.data.subscriptions:update",
+        "unsubscribe": "pubsub_cluster.cli.data.subscriptions:unsubscribe",
+        "load": "pubsub_cluster.cli.data.load:load",
+        "list": "pubsub_cluster.cli.data.listing:list_",
+        "check": "pubsub_cluster.cli.rules.check:check",
+        "explain": "pubsub_cluster.cli.rules.explain:explain",
+    },
+    "Events and notifications": {
+        "publish": "pubsub_cluster.cli.data.publish:publish",
+        "match": "pubsub_cluster.cli.rules.match:match",
+        "listen": "pubsub_cluster.cli.data.listen:listen",
+        "forget": "pubsub_cluster.cli.data.listen:forget",
+        "queue": "pubsub_cluster.cli.data.queues:queue",
+        "bridge": "pubsub_cluster.cli.data.bridge:bridge",
+        "pipeline": "pubsub_cluster.cli.pipeline.command:pipeline",
+    },
+    "Administration": {
+        "stats": "pubsub_cluster.cli.cluster.stats:stats",
+        "schema": "pubsub_cluster.cli.cluster.schema:schema",
+        "resize": "pubsub_cluster.cli.cluster.resize:resize",
+        "tune": "pubsub_cluster.cli.cluster.tune:tune",
+        "account": "pubsub_cluster.cli.cluster.accounts:account",
+        "login": "pubsub_cluster.cli.cluster.login:login",
+        "quota": "pubsub_cluster.cli.cluster.accounts:quota",
+        "backup": "pubsub_cluster.cli.cluster.backup:backup",
+        "restore": "pubsub_cluster.cli.cluster.backup:restore",
+        "verify": "pubsub_cluster.cli.cluster.backup:verify",
+        "precompile": "pubsub_cluster.cli.cluster.precompile:precompile",
+    },
+    "Research": {
+        "bench": "pubsub_cluster.cli.bench:bench",
+        "reproduce": "pubsub_cluster.cli.reproduce:reproduce",
+    },
+}
+COMMANDS = {name: place for section in SECTIONS.values() for name, place in section.items()}
+SYNONYMS = {
+    **dict.fromkeys(("run", "serve", "up"), "start"),
+    **dict.fromkeys(("shutdown", "kill", "down"), "stop"),
+    **dict.fromkeys(("info", "health", "ps"), "status"),
+    **dict.fromkeys(("add", "create"), "subscribe"),
+    **dict.fromkeys(("delete", "remove", "rm"), "unsubscribe"),
+    **dict.fromkeys(("import", "apply"), "load"),
+    **dict.fromkeys(("ls", "get", "show", "export"), "list"),
+    **dict.fromkeys(("test", "lint", "validate"), "check"),
+    **dict.fromkeys(("send", "emit", "produce"), "publish"),
+    **dict.fromkeys(("consume", "receive", "tail", "watch"), "listen"),
+    **dict.fromkeys(("docs", "man"), "manual"),
+    "webhook": "queue",
+    "console": "login",
+}
+HINTS = {
+    "version": "Run `pubsub-cluster --version`.",
+    "restart": "Run `pubsub-cluster stop`, then `pubsub-cluster start`.",
+    **dict.fromkeys(
+        ("log", "logs"),
+        f"After `start --detach` the log is {LOG_NAME} in the data directory ({DATA_DIR_DEFAULT}); "
+        "otherwise it goes to standard error.",
+    ),
 }
 EPILOG = "Every command takes --json and has an example in its help. `manual` prints the docs/ pages."
 
 
-class LazyGroup(click.Group):
+class LazyGroup(CommandGroup):
     """A group that finds its commands by name in `COMMANDS`, in that order."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -71,15 +117,13 @@ class LazyGroup(click.Group):
         found: click.Command = getattr(importlib.import_module(module_name), attribute)
         return found
 
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command, with a suggestion when there is none of that name."""
-        if args and args[0] not in COMMANDS and not args[0].startswith("-"):
-            near = difflib.get_close_matches(args[0], COMMANDS, n=1)
-            hint = f"Did you mean {near[0]!r}?" if near else f"Commands: {', '.join(COMMANDS)}."
-            ctx.fail(f"No such command {args[0]!r}. {hint}")
-        return super().resolve_command(ctx, args)
+    def sections(self, ctx: click.Context) -> Mapping[str, Iterable[str]]:
+        """Group the commands by task."""
+        return SECTIONS
+
+    def hint(self, ctx: click.Context, word: str, rest: list[str]) -> str:
+        """Also answer guesses for which there is no command."""
+        return HINTS.get(word) or super().hint(ctx, word, rest)
 
     def make_context(self, *args: Any, **extra: Any) -> click.Context:
         """Read the command line; help and version are printed here, before there is a command."""
@@ -98,7 +142,9 @@ class LazyGroup(click.Group):
             return super().invoke(ctx)
 
 
-@click.group(cls=LazyGroup, epilog=EPILOG, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=LazyGroup, synonyms=SYNONYMS, epilog=EPILOG, context_settings={"help_option_names": ["-h", "--help"]}
+)
 @click.version_option(package_name="pubsub-cluster", prog_name="pubsub-cluster")
 def cli() -> None:
     """Content-based publish/subscribe matching on one host.
@@ -111,7 +157,7 @@ def cli() -> None:
       pubsub-cluster doctor
       pubsub-cluster start --detach
       pubsub-cluster subscribe 'price > 100 AND symbol = "ABC"' --owner me
-      echo '{"symbol": "ABC", "price": 120}' | pubsub-cluster publish -
+      pubsub-cluster publish '{"symbol": "ABC", "price": 120}'
       pubsub-cluster stop
     """
 

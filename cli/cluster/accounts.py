@@ -18,6 +18,7 @@ from pubsub_cluster.cli.common import (
     note,
     resolve_data_dir,
 )
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output.render import fields, table, terminal_width
 from pubsub_cluster.protocol.access import QUOTAS, Role
 
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 
-@click.group()
+@click.group(cls=CommandGroup, synonyms={"create": "add", "delete": "revoke", "remove": "revoke"})
 def account() -> None:
     """Manage the accounts that may connect over TCP or HTTP.
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.language.timestamps import UNIT_NS
 
 if TYPE_CHECKING:
@@ -20,7 +21,7 @@ KINDS = ("integer", "float", "string", "boolean", "timestamp", "enumerated", "hi
 VALUES_SHOWN = 8
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def schema() -> None:
     """Show or extend the schema of a running cluster.
 

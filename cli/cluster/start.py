@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from pubsub_cluster.cli.cluster.status_summary import open_port_warning
-from pubsub_cluster.cli.common import data_option, emit_json, is_running, json_option, note
+from pubsub_cluster.cli.common import LOG_NAME, data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 from pubsub_cluster.system.log_setup import (
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
 
 READY_WAIT_S_MAX = 120.0
 POLL_S = 0.05
-LOG_NAME = "coordinator.log"
 LOG_TAIL_LINES = 8
 
 

@@ -9,6 +9,7 @@ import click
 
 from pubsub_cluster.cli.cluster.tune_statistics import describe_statistics, import_statistics
 from pubsub_cluster.cli.common import cluster_options, continues_after_interrupt, emit_json, json_option
+from pubsub_cluster.cli.groups import CommandGroup
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -82,7 +83,7 @@ DECISION_COLUMNS = ("generation", "decision", "table", "moved", "because")
 FIGURES_APART = ("kind", "attributes", "moved")
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def tune() -> None:
     """Inspect, rebuild and tune the index.
 

@@ -15,6 +15,7 @@ import click
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, cluster_options, emit_json, json_option, note
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.gateway.kafka.settings import Settings, parse_properties
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def bridge() -> None:
     """Connect the cluster to a message broker.
 

@@ -10,6 +10,7 @@ import click
 
 from pubsub_cluster.base.errors import CallerError, ReplyTimeoutError, UnknownQueueError
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output import queue_text
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.protocol.queues import (
@@ -31,7 +32,9 @@ QUEUES_SHOWN = 200  # a table takes about a millisecond per row
 _SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
 
 
-@click.group()
+@click.group(
+    cls=CommandGroup, synonyms={"create": "put", "add": "put", "remove": "delete", "consume": "receive"}
+)
 def queue() -> None:
     """Manage queues and consume their notifications.
 

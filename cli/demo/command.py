@@ -7,9 +7,10 @@ from pathlib import Path
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.groups import CommandGroup
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def demo() -> None:
     """Show what a cluster does, on real data.
 

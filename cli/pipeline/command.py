@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.pipeline.build import build
 from pubsub_cluster.cli.pipeline.common import SETTINGS_KEY, key_values
 from pubsub_cluster.cli.pipeline.groups import groups
@@ -16,7 +17,7 @@ from pubsub_cluster.cli.pipeline.stream import stream
 from pubsub_cluster.pipeline.spark.failures import job_errors
 
 
-class _SparkGroup(click.Group):
+class _SparkGroup(CommandGroup):
     """Reports Spark's failures as errors of the command, without the JVM's stack trace."""
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -29,7 +30,7 @@ class _SparkGroup(click.Group):
               help="A Spark setting, such as spark.jars.packages; repeatable.")  # fmt: skip
 @click.pass_context
 def pipeline(ctx: click.Context, settings: dict[str, str]) -> None:
-    """Prepare, count, build and match on Spark.
+    """Prepare data, build an index and match events on Spark.
 
     Uses local Spark unless run with `spark-submit` or SPARK_REMOTE. Needs no running pub/sub cluster.
     Inputs and outputs may be URIs that Spark can reach, such as s3a://bucket/folder.

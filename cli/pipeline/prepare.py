@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import format_options
@@ -34,7 +35,7 @@ ALERTS_FOLDER, ALERTS_FILE = "alerts", "alerts.ndjson"
 R = TypeVar("R")
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def prepare() -> None:
     """Turn raw tables and lines into clean events and subscriptions.
 

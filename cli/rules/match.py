@@ -162,11 +162,11 @@ def match(
     logsources_file: Path | None,
     as_json: bool,
 ) -> None:
-    """Match log files against rules.
+    """Match events against a file of rules, without a cluster.
 
-    Needs no running cluster. EVENTS are JSON, CSV, Parquet, Arrow, EVTX, Windows XML, auditd, syslog or web
-    server logs, archives or folders of them, or - for standard input. Prints a table of the matching rules,
-    most severe first. With --json or --csv, prints each detection as it is found.
+    EVENTS are JSON, CSV, Parquet, Arrow, EVTX, Windows XML, auditd, syslog or web server logs, archives or
+    folders of them, inline JSON, or - for standard input. Prints a table of the matching rules, for Sigma
+    the most severe first. With --json or --csv, prints each match as it is found.
 
     Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable,
     a rule is refused, a file has no event of a known log source, or no rule applies to the input.

@@ -456,6 +456,14 @@ async def soon(
 
 def endpoint_of(data_dir: str | os.PathLike[str] | None, endpoint: str | None) -> str:
     """Return the endpoint that is given, or that of the cluster on a data directory."""
+    given = data_dir if endpoint is None else endpoint
+    if isinstance(given, str) and given.lower().startswith(("http://", "https://")):
+        raise CallerError(
+            "invalid endpoint: the commands and the Python client do not use the HTTP gateway",
+            seen=given,
+            remedy="On the cluster's host, give its data directory. From another host, start the cluster "
+            "with --listen tcp://HOST:PORT and give that endpoint. For HTTP, see docs/guides/http.md.",
+        )
     if endpoint is not None:
         return endpoint
     if isinstance(data_dir, str) and data_dir.startswith(("tcp://", "ipc://")):

@@ -26,7 +26,8 @@ def test_doctor_lists_every_check(tmp_path: Path) -> None:
     names = [finding["name"] for finding in body["findings"]]
     assert names == [
         "python", "packages", "sqlite", "shared memory", "cpus", "pinning", "kernel cache", "data directory",
-        "open files", "http", "arrow", "sigma", "kafka", "spark", "demo", "java", "child processes", "stored data",
+        "open files", "http", "arrow", "sigma", "kafka", "spark", "demo",
+        "java", "child processes", "stored data",
     ]  # fmt: skip
     assert {finding["state"] for finding in body["findings"]} <= {"ok", "warning", "missing"}
     assert all(finding["remedy"] for finding in body["findings"] if finding["state"] != "ok")
